@@ -97,10 +97,10 @@ var groups = map[string][]string{
 	"storage/objectdb/locality": {"internal/sys/backoff", "internal/manifest", "storage", "internal/reqctx/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"node/backup/restore": {"internal/sys", "internal/cluster", "node/admin", "node/backup", "node/backup/storeimport", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
+	"node/backup/restore": {"internal/sys", "internal/cluster", "node/admin", "node/backup", "node/backup/restore", "storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"node/backup/storeimport": {"internal/sys", "internal/bundle/selection", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},
+	"node/backup/restore": {"internal/sys", "internal/bundle/selection", "internal/manifest", "internal/manifest", "storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"placement/clientregion": {"internal/manifest", "placement"},

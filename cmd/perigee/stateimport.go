@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/backup/storeimport"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -101,7 +101,7 @@ func (i *stateImport) run(cmd *cobra.Command, args []string) (err error) {
 			return err
 		}
 	}
-	if i.undo, err = storeimport.CreateUndoFile(i.undoPath); err != nil {
+	if i.undo, err = restore.CreateUndoFile(i.undoPath); err != nil {
 		return undoFileError(err)
 	}
 	if i.undo != nil {
@@ -112,7 +112,7 @@ func (i *stateImport) run(cmd *cobra.Command, args []string) (err error) {
 	} else {
 		err = i.importArchive(cmd)
 	}
-	_, errClose := storeimport.CloseUndoFile(i.undo)
+	_, errClose := restore.CloseUndoFile(i.undo)
 	return errors.Join(err, errClose)
 }
 
@@ -161,11 +161,11 @@ func (i *stateImport) importBucket(cmd *cobra.Command) error {
 	}
 	k, _ := storechange.Find(i.present, "", i.stored)
 	ttl, show, shown := k.Limits.Age, display.NewProgress(cmd.ErrOrStderr()), time.Now()
-	b := &storeimport.Bucket{
+	b := &restore.BucketImport{
 		Send: func(r *http.Request) (*http.Response, error) {
 			return i.admin.Bucket(cmd.Context(), i.function, i.name, r)
 		},
-		Space:        storeimport.SpaceOf(i.present, &i.live, "", i.stored),
+		Space:        restore.SpaceOf(i.present, &i.live, "", i.stored),
 		KeepsHistory: manifest.ByStoredName(i.live.State)[i.stored].History > 0,
 		Undo:         i.undo,
 		Progress: func(changed int) {
@@ -211,7 +211,7 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 			}
 			return i.admin.Blob(cmd.Context(), i.function, i.name, r)
 		}
-		n, err = storeimport.Blobs(send, storeimport.SpaceOf(i.present, &i.live, i.kind, i.stored), i.undo, cmd.InOrStdin())
+		n, err = restore.ImportBlobs(send, restore.SpaceOf(i.present, &i.live, i.kind, i.stored), i.undo, cmd.InOrStdin())
 	}
 	show.ClearPending()
 	if err != nil {
@@ -221,12 +221,12 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 }
 
 // objects passes each object through a node in its jurisdiction.
-func (i *stateImport) objects(ctx context.Context, transfer *display.Transfer) storeimport.Objects {
+func (i *stateImport) objects(ctx context.Context, transfer *display.Transfer) restore.ObjectImport {
 	class, _ := manifest.ClassOf(&i.live, i.stored)
 	connect := func(j objectid.Jurisdiction) (*admin.UserClient, error) {
 		return i.target.withinJurisdiction(ctx, i.admin, i.function, j)
 	}
-	return storeimport.Objects{
+	return restore.ObjectImport{
 		Class: class,
 		Size:  i.live.Objects[class].Size,
 		Undo:  i.undo,

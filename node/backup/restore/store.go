@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -60,7 +59,7 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 
 // BucketChanges passes the input of `perigee state import` to use. Importing it makes the live bucket equal to this one, or
 // only one key if key is not "". Deletions come first, to make room.
-func (s Store) BucketChanges(ctx context.Context, live storeimport.Sender, key string, use func(io.Reader) error) error {
+func (s Store) BucketChanges(ctx context.Context, live Sender, key string, use func(io.Reader) error) error {
 	if key != "" {
 		record, err := s.record(key)
 		if err != nil {
@@ -98,7 +97,7 @@ func (s Store) record(key string) (record []byte, err error) {
 	return record, err
 }
 
-func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live storeimport.Sender, w io.Writer) error {
+func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live Sender, w io.Writer) error {
 	for query := (url.Values{"order": {"key"}}); ; {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://bucket/?"+query.Encode(), nil) // the URL is valid
 		resp, err := live(r)

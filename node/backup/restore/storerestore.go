@@ -11,7 +11,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
@@ -120,13 +119,13 @@ func (c *Cluster) RestoreItems(ctx context.Context, source *Source, o StoreOptio
 		if err != nil {
 			return err
 		}
-		undo, err := storeimport.CreateUndoFile(o.UndoPath)
+		undo, err := CreateUndoFile(o.UndoPath)
 		if err != nil {
 			return fmt.Errorf("create the undo file: %w: choose another with --undo-file, or none with --no-undo", err)
 		}
 		c.Progress("restoring %s", o)
-		r, err = revert(ctx, saved, o, storeimport.SpaceOf(present, o.Live, o.Kind, o.Stored), undo)
-		path, errClose := storeimport.CloseUndoFile(undo)
+		r, err = revert(ctx, saved, o, SpaceOf(present, o.Live, o.Kind, o.Stored), undo)
+		path, errClose := CloseUndoFile(undo)
 		r.UndoFile = path
 		if err := errors.Join(err, errClose); err != nil {
 			return fmt.Errorf("restore %s (%d written, %d deleted): %w", o, r.Written, r.Deleted, err)
@@ -136,7 +135,7 @@ func (c *Cluster) RestoreItems(ctx context.Context, source *Source, o StoreOptio
 	return r, err
 }
 
-func (c *Cluster) revertBlobs(ctx context.Context, saved Store, o StoreOptions, space storeimport.Space, undo *os.File) (RestoredItems, error) {
+func (c *Cluster) revertBlobs(ctx context.Context, saved Store, o StoreOptions, space Space, undo *os.File) (RestoredItems, error) {
 	if err := space.Check(saved.Bytes); err != nil && o.Item == "" { // the store refuses a single blob as a whole
 		return RestoredItems{}, err
 	}
@@ -145,9 +144,9 @@ func (c *Cluster) revertBlobs(ctx context.Context, saved Store, o StoreOptions, 
 	return RestoredItems{Written: r.Written, Deleted: r.Deleted}, err
 }
 
-func (c *Cluster) revertBucket(ctx context.Context, saved Store, o StoreOptions, space storeimport.Space, undo *os.File) (RestoredItems, error) {
+func (c *Cluster) revertBucket(ctx context.Context, saved Store, o StoreOptions, space Space, undo *os.File) (RestoredItems, error) {
 	const keysPerReport = 1000
-	b := &storeimport.Bucket{
+	b := &BucketImport{
 		Send:         func(r *http.Request) (*http.Response, error) { return c.Admin.Bucket(ctx, o.Live.Name, o.Name, r) },
 		Space:        space,
 		KeepsHistory: o.Live.State[o.Name].History > 0,

@@ -12,12 +12,12 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
-	"github.com/perigee-edge/perigee/node/backup/storeimport"
+	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/devcluster"
 )
 
 // importInto imports records, and returns the number of requests by their method.
-func (w *world) importInto(bucket string, b *storeimport.Bucket, records string) (requests map[string]int, _ error) {
+func (w *world) importInto(bucket string, b *restore.BucketImport, records string) (requests map[string]int, _ error) {
 	var mu sync.Mutex
 	requests = map[string]int{}
 	b.Send = func(r *http.Request) (*http.Response, error) {
@@ -62,10 +62,10 @@ func TestImportSharesRequestsAndCanBeUndone(t *testing.T) {
 	records.WriteString(`{"key": "twice", "value": "` + large + `"} {"key": "empty", "value": ""} {"key": "gone", "deleted": true}
 		{"key": "/ä ?<", "base64": "/w==", "type": "a/b; c=d"} {"key": "twice", "value": "before"}`)
 
-	undo, err := storeimport.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
+	undo, err := restore.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
 	w.must(err)
 	defer undo.Close()
-	b := &storeimport.Bucket{Undo: undo, SkipEqual: true}
+	b := &restore.BucketImport{Undo: undo, SkipEqual: true}
 	requests, err := w.importInto("carts", b, records.String())
 	w.must(err)
 	if requests["POST"] != 4 || requests["PUT"] != 1 || requests["DELETE"] != 0 || b.Written != 1204 || b.Deleted != 1 {
@@ -80,7 +80,7 @@ func TestImportSharesRequestsAndCanBeUndone(t *testing.T) {
 		"/ä ?<":  "a/b; c=d \xff",
 	})
 
-	_, err = w.importInto("carts", &storeimport.Bucket{}, w.read(os.Open(undo.Name())))
+	_, err = w.importInto("carts", &restore.BucketImport{}, w.read(os.Open(undo.Name())))
 	w.must(err)
 	w.expectValues("carts", map[string]string{
 		"n/0":    "",
@@ -99,10 +99,10 @@ func TestUndoFileHasWhatAnAppWroteWhileAGroupWasRead(t *testing.T) {
 			w.deploy("")
 			w.bucket("PUT", "changed", "before")
 
-			undo, err := storeimport.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
+			undo, err := restore.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
 			w.must(err)
 			defer undo.Close()
-			b := &storeimport.Bucket{Undo: undo, Send: func(r *http.Request) (*http.Response, error) {
+			b := &restore.BucketImport{Undo: undo, Send: func(r *http.Request) (*http.Response, error) {
 				if r.Method == http.MethodPost {
 					w.bucket("PUT", key, "from the app")
 				}
@@ -116,7 +116,7 @@ func TestUndoFileHasWhatAnAppWroteWhileAGroupWasRead(t *testing.T) {
 			if strings.Count(records, "\n") != 3 {
 				t.Errorf("want one record for each key:\n%s", records)
 			}
-			_, err = w.importInto("carts", &storeimport.Bucket{}, records)
+			_, err = w.importInto("carts", &restore.BucketImport{}, records)
 			w.must(err)
 			want := map[string]string{"changed": untyped + "before", "added": "", "large": ""}
 			want[key] = untyped + "from the app"
@@ -130,7 +130,7 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 	w.deploy("size = '1MiB'")
 
 	// The node refuses a batch with a condition as it does one for a bucket in NATS.
-	refusing := &storeimport.Bucket{Send: func(r *http.Request) (*http.Response, error) {
+	refusing := &restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) {
 		if r.Method == http.MethodPost {
 			r.Header.Set("If-Match", "*")
 		}
@@ -143,7 +143,7 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 	for n := range 200 {
 		fmt.Fprintf(&records, `{"key": "n/%d", "value": %q}`, n, strings.Repeat("x", 8000))
 	}
-	b := &storeimport.Bucket{}
+	b := &restore.BucketImport{}
 	_, err := w.importInto("carts", b, records.String())
 	w.contains(fmt.Sprint(err), `write "n/`)
 	w.contains(fmt.Sprint(err), "is full")
@@ -153,7 +153,7 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 }
 
 func TestImportDoesNotRepeatABatchThatMayHaveBeenApplied(t *testing.T) {
-	b := &storeimport.Bucket{Send: func(r *http.Request) (*http.Response, error) {
+	b := &restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) {
 		if r.Method != http.MethodPost {
 			t.Errorf("%s would fire its trigger again", r.URL.Path)
 		}

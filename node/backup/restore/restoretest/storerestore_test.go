@@ -13,7 +13,6 @@ import (
 
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/node/backup/restore"
-	"github.com/perigee-edge/perigee/node/backup/storeimport"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -41,7 +40,7 @@ func TestFailedRestoreOfABucketCanBeUndone(t *testing.T) {
 			return err
 		})
 		if result.UndoFile != "" {
-			undo := storeimport.Bucket{Send: func(r *http.Request) (*http.Response, error) { return w.operator.Bucket(w.ctx, "shop", "carts", r) }}
+			undo := restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) { return w.operator.Bucket(w.ctx, "shop", "carts", r) }}
 			w.must(undo.Import(strings.NewReader(w.read(os.Open(result.UndoFile)))))
 		}
 		w.expect(second, "new")
@@ -78,7 +77,7 @@ func TestBlobsThatExceedALimitChangeNothing(t *testing.T) {
 	load := func(undo *os.File, archive io.Reader) error {
 		present, err := w.operator.State(w.ctx, "shop")
 		w.must(err)
-		_, err = storeimport.Blobs(send, storeimport.SpaceOf(present, &w.function().Live.Manifest, kv.KindBlob, "photos"), undo, archive)
+		_, err = restore.ImportBlobs(send, restore.SpaceOf(present, &w.function().Live.Manifest, kv.KindBlob, "photos"), undo, archive)
 		return err
 	}
 	archive := func(files ...tar.Header) io.Reader {
@@ -111,7 +110,7 @@ func TestBlobsThatExceedALimitChangeNothing(t *testing.T) {
 	w.contains(fmt.Sprint(load(nil, archive(file("a", 2), file(strings.Repeat("k", 1025), 1)))), "nothing was written")
 	expect(1, 900)
 
-	undo, err := storeimport.CreateUndoFile(w.store("photos").UndoPath)
+	undo, err := restore.CreateUndoFile(w.store("photos").UndoPath)
 	w.must(err)
 	defer undo.Close()
 	w.must(load(undo, archive(file("a", 900), file("b", 2)))) // it fits only in the other order

@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"bytes"
@@ -19,8 +19,8 @@ import (
 	"github.com/perigee-edge/perigee/storage/nats"
 )
 
-// Bucket is one import into a bucket.
-type Bucket struct {
+// BucketImport is one import into a bucket.
+type BucketImport struct {
 	Send         Sender
 	Space        Space
 	KeepsHistory bool      // so an overwritten value may free no space
@@ -38,7 +38,7 @@ type Bucket struct {
 }
 
 // Import writes the records of an export, unless any of them is invalid. If a key is repeated, the later record wins.
-func (b *Bucket) Import(in io.Reader) error {
+func (b *BucketImport) Import(in io.Reader) error {
 	b.saved = map[string]bool{}
 	return withInput(in, func(open func() io.Reader) error {
 		var writes []write
@@ -68,7 +68,7 @@ func (b *Bucket) Import(in io.Reader) error {
 	})
 }
 
-func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
+func (b *BucketImport) plan(writes []write, open func() io.Reader) ([]pass, error) {
 	var equal sync.Map // only with a history does it matter which writes are skipped
 	if b.KeepsHistory && b.SkipEqual && b.Space.Limit > 0 {
 		var reads keyedbatch.Batch
@@ -96,7 +96,7 @@ func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
 }
 
 // each calls f for the records that have not expired.
-func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) error {
+func (b *BucketImport) each(from io.Reader, f func(index int, e importRecord) error) error {
 	in := newImportReader(from)
 	b.Expired = 0
 	for index := 0; ; {
@@ -117,7 +117,7 @@ func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) e
 }
 
 // apply writes one record in a request of its own.
-func (b *Bucket) apply(e importRecord) error {
+func (b *BucketImport) apply(e importRecord) error {
 	if b.Undo != nil || b.SkipEqual {
 		present, err := b.read(e.Key)
 		if err != nil || (b.SkipEqual && present.sameValue(e)) {
@@ -144,7 +144,7 @@ func (b *Bucket) apply(e importRecord) error {
 }
 
 // count reports a record that has been applied.
-func (b *Bucket) count(e importRecord) {
+func (b *BucketImport) count(e importRecord) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if e.Deleted {
@@ -159,7 +159,7 @@ func (b *Bucket) count(e importRecord) {
 
 // save records a value, unless an earlier one is recorded. It leaves out the modification time, because an import would skip an
 // expired record and keep the wrong value.
-func (b *Bucket) save(e importRecord) error {
+func (b *BucketImport) save(e importRecord) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.Undo == nil || b.saved[e.Key] {
@@ -194,7 +194,7 @@ type storedValue struct {
 	etag *string // nil if the key has no value
 }
 
-func (b *Bucket) read(key string) (e storedValue, err error) {
+func (b *BucketImport) read(key string) (e storedValue, err error) {
 	resp, err := b.Send(keyRequest(http.MethodGet, key, nil))
 	e.Key, e.Deleted = key, errors.Is(err, fs.ErrNotExist)
 	if e.Deleted {

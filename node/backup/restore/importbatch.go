@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ const (
 )
 
 // write applies the selected records in groups.
-func (b *Bucket) write(from io.Reader, selects pass) error {
+func (b *BucketImport) write(from io.Reader, selects pass) error {
 	var group []importRecord
 	var size int64
 	keys := map[string]bool{}
@@ -56,7 +56,7 @@ func (b *Bucket) write(from io.Reader, selects pass) error {
 	return b.writeGroup(group)
 }
 
-func (b *Bucket) writeGroup(group []importRecord) error {
+func (b *BucketImport) writeGroup(group []importRecord) error {
 	if !b.writesSingly {
 		err := b.writeBatch(slices.DeleteFunc(slices.Clone(group), needsOwnRequest))
 		switch {
@@ -83,7 +83,7 @@ type operation struct {
 }
 
 // writeBatch writes records together. If the store refuses them, neither the bucket nor the undo file has changed.
-func (b *Bucket) writeBatch(records []importRecord) error {
+func (b *BucketImport) writeBatch(records []importRecord) error {
 	changes, earlier, err := b.findChanges(records)
 	if err != nil || len(changes) == 0 {
 		return err
@@ -124,7 +124,7 @@ func (b *Bucket) writeBatch(records []importRecord) error {
 }
 
 // findChanges returns the records that have to be written, and the values that they replace if it had to read those.
-func (b *Bucket) findChanges(records []importRecord) (changes []importRecord, earlier []storedValue, _ error) {
+func (b *BucketImport) findChanges(records []importRecord) (changes []importRecord, earlier []storedValue, _ error) {
 	if b.Undo == nil && !b.SkipEqual {
 		return records, nil, nil
 	}
@@ -149,7 +149,7 @@ func needsOwnRequest(e importRecord) bool {
 	return len(e.Data()) > maxBatchedBytes || strings.TrimSpace(e.Type) != e.Type
 }
 
-func (b *Bucket) sendBatch(checks []operation, records []importRecord) error {
+func (b *BucketImport) sendBatch(checks []operation, records []importRecord) error {
 	operations := slices.Clone(checks)
 	for _, e := range records {
 		o := operation{Op: "put", Key: e.Key, Type: e.Type, Base64: append([]byte{}, e.Data()...)}

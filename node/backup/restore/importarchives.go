@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"archive/tar"
@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
-// Blobs uploads the files of a tar archive to a blob store, and returns how many it has written. undo may be nil.
-func Blobs(send Sender, space Space, undo *os.File, archive io.Reader) (written int, err error) {
+// ImportBlobs uploads the files of a tar archive to a blob store, and returns how many it has written. undo may be nil.
+func ImportBlobs(send Sender, space Space, undo *os.File, archive io.Reader) (written int, err error) {
 	live := &blob.Reverter{Send: send, Undo: undo}
 	if _, err := live.Size("-"); err != nil { // so that no data is sent to a node that may not have it
 		return 0, err
@@ -41,8 +41,8 @@ func Blobs(send Sender, space Space, undo *os.File, archive io.Reader) (written 
 	return live.Written + live.Deleted, err
 }
 
-// Objects is one import into a class of Durable Objects.
-type Objects struct {
+// ObjectImport is one import into a class of Durable Objects.
+type ObjectImport struct {
 	Class string
 	Size  perigee.Bytes // the declared limit of each object; 0 = the default
 	Undo  *os.File      // optional
@@ -53,7 +53,7 @@ type Objects struct {
 }
 
 // Import stores the objects of an archive, and returns how many it has written.
-func (o Objects) Import(archive io.Reader) (written int, err error) {
+func (o ObjectImport) Import(archive io.Reader) (written int, err error) {
 	limit := max(cmp.Or(int64(o.Size), pagedb.DefaultMaxSize), 2*pagedb.PageSize) // as for a running object
 	space := Space{Limit: limit, Setting: "objects." + o.Class + ".size"}
 	err = withInput(archive, func(open func() io.Reader) error {
@@ -83,7 +83,7 @@ func (o Objects) Import(archive io.Reader) (written int, err error) {
 }
 
 // save writes the objects with some IDs to the undo file, and changes the set. An empty entry deletes its object.
-func (o Objects) save(ids map[objectid.ID]bool) error {
+func (o ObjectImport) save(ids map[objectid.ID]bool) error {
 	out, jurisdictions := tar.NewWriter(o.Undo), map[objectid.Jurisdiction]bool{}
 	for id := range ids {
 		jurisdictions[id.ApparentJurisdiction()] = true

@@ -1,10 +1,4 @@
-// Package storeimport writes exported data into a bucket, a blob store or a class of Durable Objects of a running cluster.
-//
-// Such an import is many writes. It therefore reads its input twice: first to refuse it if it exceeds a limit of the store, and
-// then to write it. Before each write, it can save the earlier value in an undo file, which has the format of the input.
-// Staging the input on the nodes instead would need twice the store's space on every replica.
-// No goroutine outlives an import.
-package storeimport
+package restore
 
 import (
 	"fmt"
@@ -13,6 +7,13 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
+
+// This part of the package writes exported data into a bucket, a blob store or a class of Durable ObjectImport of a running cluster.
+//
+// Such an import is many writes. It therefore reads its input twice: first to refuse it if it exceeds a limit of the store, and
+// then to write it. Before each write, it can save the earlier value in an undo file, which has the format of the input.
+// Staging the input on the nodes instead would need twice the store's space on every replica.
+// No goroutine outlives an import.
 
 // Sender sends a request in the guest protocol to a store. An unsuccessful status is an error: 404 is fs.ErrNotExist,
 // and the refusal of a request that is invalid, does not fit or fails a condition is fs.ErrInvalid.

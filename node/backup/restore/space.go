@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"github.com/perigee-edge/perigee"

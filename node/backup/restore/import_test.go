@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"archive/tar"
@@ -31,7 +31,7 @@ func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 		"put it in a blob":   record("b", nats.MaxValue+1),
 		`"key" must`:         record(strings.Repeat("k", kv.MaxKey+1), 1),
 	} {
-		b := Bucket{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Send: func(r *http.Request) (*http.Response, error) {
+		b := BucketImport{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Send: func(r *http.Request) (*http.Response, error) {
 			if r.Method != http.MethodGet {
 				t.Errorf("%s: %s was written", want, r.URL.Path)
 			}
@@ -51,7 +51,7 @@ func TestObjectThatExceedsItsLimitWritesNothing(t *testing.T) {
 	}
 	archive.Write(make([]byte, 16<<10))
 	for size, want := range map[perigee.Bytes]int{12 << 10: 0, 16 << 10: 1} {
-		o := Objects{Class: "Room", Size: size, Send: func(io.Reader) (int, error) { return 1, nil }}
+		o := ObjectImport{Class: "Room", Size: size, Send: func(io.Reader) (int, error) { return 1, nil }}
 		if n, err := o.Import(bytes.NewReader(archive.Bytes())); n != want || (err == nil) != (want == 1) {
 			t.Errorf("with a limit of %v: %d written, %v", size, n, err)
 		}

@@ -1,4 +1,4 @@
-package storeimport
+package restore
 
 import (
 	"bytes"
