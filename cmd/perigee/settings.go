@@ -14,7 +14,6 @@ import (
 
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/sys/osnet"
-	"github.com/perigee-edge/perigee/node/inherit"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -26,7 +25,7 @@ type nodeConfigFlags struct {
 	dnsServers   []string
 	redirectHTTP bool
 
-	inherited inherit.Settings // the cluster's defaults, which flags override
+	inherited join.InheritedSettings // the cluster's defaults, which flags override
 }
 
 // nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.

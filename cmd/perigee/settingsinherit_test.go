@@ -7,11 +7,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
-	"github.com/perigee-edge/perigee/node/inherit"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 func TestFlagsOverrideInheritedSettings(t *testing.T) {
-	for flags, want := range map[string]inherit.Settings{
+	for flags, want := range map[string]join.InheritedSettings{
 		"":                      {RedirectHTTP: true},
 		"--redirect-http=false": {},
 		"--https :8443":         {},
@@ -20,7 +20,7 @@ func TestFlagsOverrideInheritedSettings(t *testing.T) {
 
 		"--dns 127.0.0.1:53 --dns-servers ns.example": {RedirectHTTP: true, DNSWildcard: true},
 	} {
-		set := nodeConfigFlags{inherited: inherit.Settings{RedirectHTTP: true, DNSWildcard: true}}
+		set := nodeConfigFlags{inherited: join.InheritedSettings{RedirectHTTP: true, DNSWildcard: true}}
 		set.register(pflag.NewFlagSet("join", pflag.ContinueOnError))
 		if err := set.flags.Parse(strings.Fields(flags)); err != nil {
 			t.Fatal(err)

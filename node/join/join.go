@@ -22,7 +22,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
-	"github.com/perigee-edge/perigee/node/inherit"
 )
 
 const (
@@ -40,7 +39,7 @@ type JoinConfig struct {
 	TCP       net.Listener   // fallback listener from ListenMeshTCP; nil = UDP only
 	Advertise string         // "IP:PORT" or ":PORT"; "" = the address that the cluster observes
 
-	Inherited *inherit.Settings // receives the cluster's settings; optional
+	Inherited *InheritedSettings // receives the cluster's settings; optional
 }
 
 // Join redeems a node token and writes the data directory. It does not start the node. The node's key is saved before

@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/inherit"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -26,7 +25,7 @@ import (
 // all checks pass. Package gossip ensures that each token and node ID is used only once.
 type Server struct {
 	// Settings returns what joining nodes inherit. It is optional, and must be set before Connect.
-	Settings func() inherit.Settings
+	Settings func() InheritedSettings
 
 	self         perigee.NodeID
 	membership   *Membership

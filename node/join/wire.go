@@ -2,7 +2,6 @@ package join
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/inherit"
 )
 
 // The join protocol uses CBOR bodies over ALPN perigee-join/1. Only the server presents a certificate. The client
@@ -51,7 +50,7 @@ type joinReply struct {
 	IntermediateCA []byte     `json:"signer,omitempty"` // the intermediate CA, for signers only
 	WebCA          []byte     `json:"web,omitempty"`
 
-	Settings inherit.Settings `json:"settings"`
+	Settings InheritedSettings `json:"settings"`
 }
 
 type loginRequest struct {
