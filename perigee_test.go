@@ -2,6 +2,8 @@ package perigee_test
 
 import (
 	"encoding/json"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -163,5 +165,107 @@ func TestHardRulesIncludeTheExemptionsFromThePin(t *testing.T) {
 	loose := perigee.Policy{Pin: []string{"wdc"}, PinExempt: []string{perigee.ExemptCache}}
 	if got := loose.WithHard(&perigee.Policy{Pin: []string{"fra"}}); len(got.PinExempt) > 0 {
 		t.Errorf("the pin to %v has gained the exemptions %v", got.Pin, got.PinExempt)
+	}
+}
+
+func TestPreviewNamesAreValidUniqueAndStable(t *testing.T) {
+	long := strings.Repeat("long-", 40)
+	seen := map[string]string{}
+	for _, of := range []string{"shop", strings.Repeat("s", 45), strings.Repeat("s", 46)} {
+		for _, branch := range []string{"fix/a", "fix-a", "Fix-A", "fix_a", "fix--a", "修正", "追加", "-", long + "1", long + "2"} {
+			name, err := perigee.Environment{Of: of, Name: perigee.PreviewEnvironment, Branch: branch}.FunctionName()
+			if err != nil || !strings.HasPrefix(name, of+"-preview-") || seen[name] != "" {
+				t.Errorf("branch %q: got %q, %v; that name belongs to %q", branch, name, err, seen[name])
+			}
+			seen[name] = branch
+		}
+	}
+	// The name is part of a preview's URL, and nodes check it, so it must not change between releases.
+	if name, _ := (perigee.Environment{Of: "shop", Name: perigee.PreviewEnvironment, Branch: "feature/cart"}).FunctionName(); name != "shop-preview-feature-cart-c39f4dfa" {
+		t.Errorf("got %q", name)
+	}
+	if name, err := (perigee.Environment{Of: strings.Repeat("s", 47), Name: perigee.PreviewEnvironment, Branch: "a"}).FunctionName(); err == nil {
+		t.Errorf("got %q, want an error for a name that is too long", name)
+	}
+}
+
+// A node whose clock is ahead must not make the node list unreadable.
+func TestClockOffsetRoundTripsThroughJSON(t *testing.T) {
+	for _, off := range []time.Duration{0, 1500 * time.Millisecond, -20 * time.Hour} {
+		b, err := json.Marshal(perigee.Row{Node: "fra-1", ClockOff: perigee.Offset(off)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var row perigee.Row
+		if err := json.Unmarshal(b, &row); err != nil || time.Duration(row.ClockOff) != off {
+			t.Errorf("%v comes back as %v, %v", off, time.Duration(row.ClockOff), err)
+		}
+	}
+}
+
+func verifiedDomain(function, host string) []*perigee.Domain {
+	return []*perigee.Domain{{Host: host, Function: function, DomainProgress: perigee.DomainProgress{State: perigee.DomainActive, Verified: 1}}}
+}
+
+func TestChangedDomainsLeaveTheOriginalAlone(t *testing.T) {
+	many := map[string][]*perigee.Domain{}
+	for i := range 1000 {
+		host := fmt.Sprint("shop", i, ".example")
+		many[host] = verifiedDomain("shops", host)
+	}
+	before := (*perigee.Domains)(nil).With(many)
+	after := before.With(map[string][]*perigee.Domain{"shop7.example": nil, "new.example": verifiedDomain("blogs", "new.example")})
+
+	if got := slices.Sorted(slices.Values(after.ChangedSince(before))); !slices.Equal(got, []string{"new.example", "shop7.example"}) {
+		t.Errorf("changed hosts: %v", got)
+	}
+	if before.Owner("shop7.example") == nil || before.Owner("new.example") != nil || before.Counts()["shops"].Total != 1000 {
+		t.Error("the original has changed")
+	}
+	if after.Owner("shop7.example") != nil || after.Counts()["shops"].Verified != 999 || after.Counts()["blogs"].Total != 1 {
+		t.Errorf("counts of the copy: %v", after.Counts())
+	}
+}
+
+func TestDomainServesLikeFirstRouteButYieldsToRoutes(t *testing.T) {
+	function := func(m perigee.Manifest) *perigee.Function {
+		return &perigee.Function{Name: m.Name, Live: &perigee.Revision{Manifest: m}}
+	}
+	wildcard := perigee.WebName{Item: perigee.WebCertificate, Name: "*.customer.example"}
+	d := perigee.NewDesired(perigee.Desired{
+		Domain: "fn.example",
+		Functions: map[string]*perigee.Function{
+			"shops":  function(perigee.Manifest{Name: "shops", Routes: []perigee.Route{{Host: "old.example", Redirect: "/"}, {Path: "/app"}}}),
+			"site":   function(perigee.Manifest{Name: "site", Routes: []perigee.Route{{Host: "routed.example"}, {Host: "*.wild.example"}}}),
+			"hidden": function(perigee.Manifest{Name: "hidden", Private: true}),
+		},
+		Web: map[perigee.WebName]*perigee.WebEntry{wildcard: {WebName: wildcard}},
+		Domains: (*perigee.Domains)(nil).With(map[string][]*perigee.Domain{
+			"a.customer.example": verifiedDomain("shops", "a.customer.example"),
+			"routed.example":     verifiedDomain("shops", "routed.example"),
+			"a.wild.example":     verifiedDomain("shops", "a.wild.example"),
+			"private.example":    verifiedDomain("hidden", "private.example"),
+			"waiting.example":    {{Host: "waiting.example", Function: "shops"}},
+		}),
+	})
+
+	for _, c := range []struct{ host, path, want string }{
+		{"a.customer.example", "/app/cart", "shops"},
+		{"a.customer.example", "/", ""},
+		{"routed.example", "/app", "site"},
+		{"a.wild.example", "/app", "site"},
+		{"private.example", "/", ""},
+		{"waiting.example", "/app", ""},
+	} {
+		got := ""
+		if fn := d.Lookup(c.host, c.path); fn != nil {
+			got = fn.Name
+		}
+		if got != c.want {
+			t.Errorf("%s%s is served by %q, want %q", c.host, c.path, got, c.want)
+		}
+	}
+	if d.HasHost("waiting.example") || d.CertificateFor("a.customer.example") != nil {
+		t.Error("a waiting domain has a host, or a domain uses a wildcard certificate")
 	}
 }
