@@ -204,7 +204,7 @@ type Regions struct {
 	groups map[string]bool
 }
 
-//go:embed regions.csv
+//go:embed configs/regions.csv
 var builtinRegionsCSV string
 
 // BuiltinRegions returns the default catalogue of common metro codes. Groups are continents: "eu" is Europe, while the

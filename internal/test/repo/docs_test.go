@@ -1,4 +1,4 @@
-package perigee_test
+package repo_test
 
 import (
 	"io/fs"
@@ -29,7 +29,7 @@ func readManual(t *testing.T) manual {
 			pages = append(pages, entry.Name())
 		}
 	}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "bench/*.md", "bench/*/*.md"} {
+	for _, pattern := range []string{".github/*.md", "docs/*.md", "docs/*/*.md", "bench/*.md", "bench/*/*.md"} {
 		matches, _ := filepath.Glob(pattern)
 		pages = append(pages, matches...)
 	}

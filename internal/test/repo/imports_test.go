@@ -1,4 +1,4 @@
-package perigee_test
+package repo_test
 
 import (
 	"encoding/json"
