@@ -61,7 +61,7 @@ type Row struct {
 	Draining    bool                  `json:"draining,omitempty"`
 	Full        bool                  `json:"full,omitempty"` // disk is full: serves its existing bundles but accepts no new ones
 	Revisions   map[RevisionID]Warmth `json:"revisions,omitempty"`
-	Trials      map[RevisionID]Trial  `json:"trials,omitempty"` // canary state of revisions that have not passed on this node
+	Canaries    map[RevisionID]Canary `json:"trials,omitempty"` // canary state of revisions that have not passed on this node
 	Load        Load                  `json:"load"`
 	ClockOff    Offset                `json:"clock_off,omitempty"` // clock lag behind the peers' median, in 100 ms steps; negative = ahead
 	Memory      Bytes                 `json:"memory,omitempty"`    // memory available to guests; 0 = not reported
@@ -163,15 +163,15 @@ func (w Warmth) String() string {
 	return "absent"
 }
 
-// Trial is the canary state of a revision on one node.
-type Trial uint8
+// Canary is the state of a revision's canary run on one node.
+type Canary uint8
 
 // Canary states.
 const (
-	TrialNone   Trial = iota // the revision passed its canary checks, or the node does not know it
-	Untried                  // stored or being fetched, but not yet run
-	Trying                   // running under observation
-	TrialFailed              // crashed the node or failed its health check, so it is disabled on this node
+	CanaryNone   Canary = iota // the revision passed its canary checks, or the node does not know it
+	Untried                    // stored or being fetched, but not yet run
+	Trying                     // running under observation
+	CanaryFailed               // crashed the node or failed its health check, so it is disabled on this node
 )
 
 // Load is the utilization that a node reports in its Row and with every response to a peer.

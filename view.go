@@ -30,15 +30,15 @@ type Desired struct {
 	Web       map[WebName]*WebEntry         // shared TLS certificates and keys
 	Secrets   map[string]map[string]*Secret // by function and secret name; the function need not exist
 	Purges    map[string][]*Purge           // by function ("" = all functions), oldest first; at most MaxPurges each
-	Homes     map[string][]*Home            // primary claims by function, winner first; the function need not exist
+	Primaries map[string][]*Primary         // primary claims by function, winner first; the function need not exist
 	Digest    Digest                        // digest of the record set; equal on nodes that are in sync
 
-	// CellHomes is like Homes for further cells. A claim counts only if the function's Home.Cells lists its cell.
-	CellHomes map[CellKey][]*Home
+	// CellPrimaries is like Primaries for further cells. A claim counts only if the function's Primary.Cells lists its cell.
+	CellPrimaries map[CellKey][]*Primary
 
 	// DeletedGroups holds the markers of the latest Raft groups that were deleted with a function, by its name, highest
-	// Number first. Homes omits the claims up to that Number.
-	DeletedGroups map[string][]*Home
+	// Number first. Primaries omits the claims up to that Number.
+	DeletedGroups map[string][]*Primary
 
 	// EndedPreviews holds the time at which each preview expired or was removed, by function name. State that was
 	// created before that time is deleted.
@@ -314,13 +314,13 @@ type CellKey struct {
 	Cell     uint16
 }
 
-// CellRegistry lists a function's cells other than cell 0. Cell 0 commits it, and its primary publishes it in its Home. A
+// CellRegistry lists a function's cells other than cell 0. Cell 0 commits it, and its primary publishes it in its Primary. A
 // CellRegistry is immutable, and a nil one is empty.
 type CellRegistry struct {
 	Version uint64 `json:"version"`         // the version rises with each change
 	Cells   []Cell `json:"cells,omitempty"` // the cells are ordered by number
 	Since   int64  `json:"since,omitempty"` // when the first cell was created or restored, in Unix milliseconds
-	// DeletedBelow is a Home.Number. The cells whose claims are below it were deleted with the function's objects.
+	// DeletedBelow is a Primary.Number. The cells whose claims are below it were deleted with the function's objects.
 	DeletedBelow uint64 `json:"deleted_below,omitempty"`
 }
 

@@ -87,7 +87,7 @@ type Node struct {
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
 	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body; 0 = no limit
 	DrainTimeout perigee.Duration `toml:"drain_timeout"` // time for in-flight requests at shutdown
-	TrialTime    perigee.Duration `toml:"trial_time"`    // canary period of each rollout stage
+	CanaryTime   perigee.Duration `toml:"trial_time"`    // canary period of each rollout stage
 
 	DNSDrainTimeout perigee.Duration `toml:"dns_drain_timeout"` // time for DNS caches to expire before the drain; 0 = no wait
 
@@ -130,7 +130,7 @@ func Default() Node {
 		Receipt:         "region",
 		Steer:           "force",
 		DrainTimeout:    perigee.Duration(30 * time.Second),
-		TrialTime:       perigee.Duration(2 * time.Second),
+		CanaryTime:      perigee.Duration(2 * time.Second),
 		DiskReserve:     64 * perigee.MiB,
 
 		ACMEDirectory:       "https://acme-v02.api.letsencrypt.org/directory",
@@ -248,8 +248,8 @@ func (n Node) Check() error {
 	if n.DrainTimeout <= 0 {
 		ps.Add("drain_timeout", `a timeout of %s would abort all in-flight requests: use a duration like "30s"`, n.DrainTimeout)
 	}
-	if n.TrialTime <= 0 {
-		ps.Add("trial_time", `a duration of %s would skip the canary period: use a duration like "2s"`, n.TrialTime)
+	if n.CanaryTime <= 0 {
+		ps.Add("trial_time", `a duration of %s would skip the canary period: use a duration like "2s"`, n.CanaryTime)
 	}
 	if n.DiskReserve < minDiskReserve {
 		ps.Add("disk_reserve", "a disk reserve of %s leaves no room for cluster metadata: use at least %s", n.DiskReserve, minDiskReserve)

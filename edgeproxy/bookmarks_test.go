@@ -182,7 +182,7 @@ func TestSplitSetsTheCookieIfEitherRevisionHasIt(t *testing.T) {
 		live.Manifest.ReadsCookie, fn.Split.Candidate.Manifest.ReadsCookie = !onCandidate, onCandidate
 		gateway := newProxy(t, w, "fra-1", writingLocal{}, newHops(), func(cfg *Config) {
 			cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
-				return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1"}})
+				return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1"}})
 			}
 		})
 		for _, revision := range []perigee.RevisionID{testRev, candidateRev} {

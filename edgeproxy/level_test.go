@@ -26,7 +26,7 @@ func TestRevisionOfALaterReleaseClosesItsFunctionWhileItServes(t *testing.T) {
 			fn.Kept = []*perigee.Revision{&later}
 		}
 		if role == "fallback" {
-			v.Observed.Nodes["fra-1"].Trials = map[perigee.RevisionID]perigee.Trial{fn.Live.ID: perigee.TrialFailed}
+			v.Observed.Nodes["fra-1"].Canaries = map[perigee.RevisionID]perigee.Canary{fn.Live.ID: perigee.CanaryFailed}
 		}
 		w.set(v.Observed.Nodes, &fn)
 

@@ -54,7 +54,7 @@ func TestSocketToAnObjectAtThePrimaryWaitsForNoDownload(t *testing.T) {
 				m.Objects, m.ObjectPlacement = map[string]perigee.ObjectClass{"Room": {}}, perigee.ObjectsNearUsers
 			})
 			w.setPrimary(workerID)
-			w.view.Load().Desired.Homes["hello"][0].Cells = c.cells
+			w.view.Load().Desired.Primaries["hello"][0].Cells = c.cells
 			entry, _ := servingIn(t, w, ca, quicHop, wsLocal(), func(cfg *Config) { cfg.Local = wsLocal() })
 
 			ws, resp := openWS(t, entry, ca, 1)
@@ -83,7 +83,7 @@ func TestHandshakeGoesToThePrimaryOnlyIfItsObjectMustBeThere(t *testing.T) {
 		w := newWorld("syd-1", "fra-1", c.third)
 		w.setPrimary("fra-1")
 		view := w.view.Load()
-		view.Desired.Homes["hello"][0].Cells = c.cells
+		view.Desired.Primaries["hello"][0].Cells = c.cells
 		fn := view.Desired.Functions["hello"]
 		p := placement.Profile{Routes: []placement.RouteProfile{{Name: "GET /", Trips: []placement.RoundTrips{{To: []string{c.destination}, Count: 2}}}}}
 		v := &requestState{proxy: &Proxy{cfg: Config{Region: "syd"}}, view: view, fn: fn, routeCost: &p.Costs(fn, view)[0]}

@@ -168,7 +168,7 @@ func (v *requestState) endMeasurement(first *placement.Candidate, node perigee.N
 	if res.Outcome == replicastats.Failed {
 		res.Status = replicastats.Unanswered
 		p := v.view.Observed.Nodes[node]
-		res.Canary = p != nil && p.Trials[v.revisionOn(node)] == perigee.Trying
+		res.Canary = p != nil && p.Canaries[v.revisionOn(node)] == perigee.Trying
 	}
 	v.probedEjected = v.probedEjected || (m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe)
 	change := replicastats.Unchanged

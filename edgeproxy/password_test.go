@@ -66,7 +66,7 @@ func newProtectedSite(t *testing.T, edit func(*perigee.Manifest)) *protectedSite
 			return manifest.PasswordDigest(secret, string(secret.Sealed)), nil
 		}
 		cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
-			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1"}})
+			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1"}})
 		}
 		cfg.Messages = func(_ *http.Request, _, queue string) *http.Response {
 			if queue != "with-key" {
@@ -232,7 +232,7 @@ func TestWorkerRefusesGatewayThatHasNotCheckedThePassword(t *testing.T) {
 }
 
 func TestPasswordOfEitherRevisionAppliesDuringRollout(t *testing.T) {
-	for _, canary := range []perigee.Trial{perigee.Trying, perigee.TrialFailed} {
+	for _, canary := range []perigee.Canary{perigee.Trying, perigee.CanaryFailed} {
 		for _, adding := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				s := newProtectedSite(t, nil)
@@ -250,10 +250,10 @@ func TestPasswordOfEitherRevisionAppliesDuringRollout(t *testing.T) {
 				s.setPassword(testPassword)
 				s.changeNode("fra-1", func(p *perigee.Peer) {
 					p.Revisions = map[perigee.RevisionID]perigee.Warmth{candidateRev: perigee.Warm}
-					p.Trials = map[perigee.RevisionID]perigee.Trial{candidateRev: canary}
+					p.Canaries = map[perigee.RevisionID]perigee.Canary{candidateRev: canary}
 				})
 				s.gateway.cfg.Rollout = func(v *perigee.View, fn *perigee.Function) *placement.Rollout {
-					return placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"syd-1", "fra-1"}}, "")
+					return placement.NewRollouts(v).Of(fn, placement.Plan{Replicas: []perigee.NodeID{"syd-1", "fra-1"}}, "")
 				}
 
 				name := fmt.Sprint("canary ", canary, ", adding ", adding)

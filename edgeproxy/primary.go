@@ -29,7 +29,7 @@ func (e *noPrimaryError) Error() string { return e.response.message }
 // needsPrimary reports whether the function has isolation = "single", so that only its primary may serve the request.
 // During a rollout, the revision on the primary decides.
 func (v *requestState) needsPrimary() bool {
-	claims := v.view.Desired.Homes[v.fn.Name]
+	claims := v.view.Desired.Primaries[v.fn.Name]
 	fn := v.fn
 	if v.rollout != nil && len(claims) > 0 && v.view.Observed.Nodes[claims[0].Node] != nil {
 		if there := v.rollout.On(fn, v.view.Observed.Nodes[claims[0].Node]); there != nil && fn.Live.Manifest.Isolation != "single" {
@@ -117,7 +117,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 
 // primaryCandidate returns the primary, or why it cannot take the request.
 func (v *requestState) primaryCandidate() (c placement.Candidate, why string) {
-	claims := v.view.Desired.Homes[v.fn.Name]
+	claims := v.view.Desired.Primaries[v.fn.Name]
 	if len(claims) == 0 {
 		return c, "it has no primary"
 	}

@@ -18,7 +18,7 @@ import (
 func (w *world) setPrimary(id perigee.NodeID) {
 	v := w.view.Load()
 	d := *v.Desired
-	d.Homes = map[string][]*perigee.Home{"hello": {{Node: id}}}
+	d.Primaries = map[string][]*perigee.Primary{"hello": {{Node: id}}}
 	w.view.Store(&perigee.View{Desired: &d, Observed: v.Observed})
 }
 

@@ -28,7 +28,7 @@ type primaryKey struct {
 
 // runWatched is like runRemote, but gives up as soon as the node is lost. It then closes an open WebSocket with the code 1012.
 func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, tr *peerRequest) error {
-	claims := v.view.Desired.Homes[v.fn.Name]
+	claims := v.view.Desired.Primaries[v.fn.Name]
 	ctx, done := v.proxy.primaries.watch(ctx, v.proxy, primaryKey{v.fn.Name, c.Node, len(claims) > 0 && claims[0].Node == c.Node})
 	defer done()
 
@@ -89,7 +89,7 @@ func (w *primaryWatches) checkLater(p *Proxy, key primaryKey) {
 // isLost reports whether another node is the primary, and this one does not respond. After a planned move, a node finishes its
 // requests and closes its sockets itself. A node that may still return is given up only after a failover.
 func (k primaryKey) isLost(v *perigee.View, mayReturn bool) bool {
-	claims, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
+	claims, p := v.Desired.Primaries[k.function], v.Observed.Nodes[k.node]
 	anotherIsPrimary := len(claims) > 0 && claims[0].Node != k.node
 	if !anotherIsPrimary {
 		return false

@@ -111,12 +111,12 @@ func TestPrivateRevisionStaysPrivateDuringRollout(t *testing.T) {
 	local := newLocal(greet)
 	p := newProxy(t, w, "fra-1", local, newHops().on("wdc-1", answers("public")), func(cfg *Config) {
 		cfg.Rollout = func(v *perigee.View, fn *perigee.Function) *placement.Rollout {
-			return placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "wdc-1"}}, "")
+			return placement.NewRollouts(v).Of(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1", "wdc-1"}}, "")
 		}
 	})
-	for canary, status := range map[perigee.Trial]int{perigee.Trying: http.StatusOK, perigee.TrialFailed: http.StatusForbidden} {
+	for canary, status := range map[perigee.Canary]int{perigee.Trying: http.StatusOK, perigee.CanaryFailed: http.StatusForbidden} {
 		w.changeNode("wdc-1", func(p *perigee.Peer) {
-			p.Revisions, p.Trials = map[perigee.RevisionID]perigee.Warmth{candidateRev: perigee.Warm}, map[perigee.RevisionID]perigee.Trial{candidateRev: canary}
+			p.Revisions, p.Canaries = map[perigee.RevisionID]perigee.Warmth{candidateRev: perigee.Warm}, map[perigee.RevisionID]perigee.Canary{candidateRev: canary}
 		})
 		rec, _ := send(p, request("GET", "/", nil))
 		equal(t, "status", rec.Code, status)

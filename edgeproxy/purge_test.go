@@ -139,11 +139,11 @@ func TestCacheDoesNotStoreOldRevisionResponseUnderNewRevision(t *testing.T) {
 		w.set(w.view.Load().Observed.Nodes, &fn)
 		w.changeNode("syd-1", func(p *perigee.Peer) {
 			p.Revisions = map[perigee.RevisionID]perigee.Warmth{live.ID: perigee.Warm}
-			p.Trials = map[perigee.RevisionID]perigee.Trial{live.ID: perigee.Trying}
+			p.Canaries = map[perigee.RevisionID]perigee.Canary{live.ID: perigee.Trying}
 		})
 		rollout := func(cfg *Config) {
 			cfg.Rollout = func(v *perigee.View, fn *perigee.Function) *placement.Rollout {
-				return placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"syd-1", "wdc-1"}}, "")
+				return placement.NewRollouts(v).Of(fn, placement.Plan{Replicas: []perigee.NodeID{"syd-1", "wdc-1"}}, "")
 			}
 		}
 		mesh := newMesh()

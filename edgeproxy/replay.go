@@ -178,7 +178,7 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 	// State is reachable from every allowed node, so the primary's region is only a preference. That keeps the function
 	// serving during a failover.
 	v.regionSteering = placement.Steer{}
-	for _, claim := range v.view.Desired.Homes[v.fn.Name] { // the claims to be the primary, winner first
+	for _, claim := range v.view.Desired.Primaries[v.fn.Name] { // the claims to be the primary, winner first
 		if p := v.view.Observed.Nodes[claim.Node]; p != nil && !v.view.Desired.Revoked[claim.Node] {
 			v.regionSteering = placement.Steer{Mode: placement.SteerPrefer, Place: string(p.Region)}
 			if p.State == perigee.NodeAlive && p.Revisions[v.revisionOn(p.ID)] == perigee.Absent {

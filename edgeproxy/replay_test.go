@@ -41,7 +41,7 @@ func TestFunctionCanAskForAReplayWithinItsRules(t *testing.T) {
 	live.Manifest.Placement.Forbid, live.Manifest.State = []string{"tok"}, map[string]perigee.Bucket{"carts": {}}
 	fn.Live = &live
 	w.set(v.Observed.Nodes, &fn)
-	w.view.Load().Desired.Homes = map[string][]*perigee.Home{"hello": {{Node: "wdc-1"}}}
+	w.view.Load().Desired.Primaries = map[string][]*perigee.Primary{"hello": {{Node: "wdc-1"}}}
 	mesh, proxies := newMesh(), map[string]*Proxy{}
 	for id := range v.Observed.Nodes {
 		proxies[string(id)] = newProxy(t, w, string(id), replayingLocal{}, mesh)
@@ -96,7 +96,7 @@ func TestReplayReachesAPrimaryThatLacksTheBundle(t *testing.T) {
 		live.Manifest.Placement.Forbid, live.Manifest.State = c.forbid, map[string]perigee.Bucket{"carts": {}}
 		fn.Live, v.Observed.Nodes["wdc-1"].Revisions = &live, nil
 		w.set(v.Observed.Nodes, &fn)
-		w.view.Load().Desired.Homes = map[string][]*perigee.Home{"hello": {{Node: "wdc-1"}}}
+		w.view.Load().Desired.Primaries = map[string][]*perigee.Primary{"hello": {{Node: "wdc-1"}}}
 		mesh := newMesh()
 		if c.reachable {
 			mesh.add("wdc-1", newProxy(t, w, "wdc-1", replayingLocal{}, mesh))

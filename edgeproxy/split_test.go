@@ -60,7 +60,7 @@ func splitProxy(t testing.TB, w *world, self string, l *revisionLocal) *Proxy {
 	return newProxy(t, w, self, l, newHops(), func(cfg *Config) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 		cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
-			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1"}})
+			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1"}})
 		}
 		cfg.CountSplit = func(_ *placement.Split, toCandidate, failed bool) {
 			l.mu.Lock()

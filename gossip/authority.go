@@ -35,7 +35,7 @@ func mayWrite(a keyRole, k record.Kind) bool {
 		return a == roleOperator || a == roleDeployer || a == roleNode
 	case record.KindWeb, record.KindDomainState:
 		return a == roleIssuer
-	case record.KindHome, record.KindGood:
+	case record.KindPrimary, record.KindGood:
 		return a == roleNode
 	}
 	return false
@@ -343,7 +343,7 @@ func (a *authState) checkMayStoreRedemption(e *recordEntry, r *record.Redeem) *R
 }
 
 // checkMayStoreNodeRecord checks a record signed by a node. Publishing certificates requires the issuer role. Any node
-// may write a record.Home, because it can only do what the primary for a function's storage can,
+// may write a record.Primary, because it can only do what the primary for a function's storage can,
 // and a record.GoodRevision, because it can only retain a revision that a user has deployed. Whether its record.Domain
 // has an effect depends on the function (see checkDomainRecord).
 func (a *authState) checkMayStoreNodeRecord(e *recordEntry) *RefusedError {

@@ -132,10 +132,10 @@ func (c *hybridClock) hasEnoughSamples(peers int) bool { return len(c.peerOffset
 
 // checkTimestamp rejects a record with a future timestamp, and any record but a revocation while this node's clock is
 // skewed. A timestamp directly after the latest stored record does not count as future, because stored records can be
-// ahead of a corrected clock. A record.Home is exempt like a revocation: a failover must not depend on clocks, and its
+// ahead of a corrected clock. A record.Primary is exempt like a revocation: a failover must not depend on clocks, and its
 // number orders it among the claims of other nodes.
 func (c *hybridClock) checkTimestamp(e *recordEntry, now time.Time) *RefusedError {
-	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke && e.rec.Kind != record.KindHome {
+	if off := c.skew(); off.Abs() > MaxClockOff && e.rec.Kind != record.KindRevoke && e.rec.Kind != record.KindPrimary {
 		if len(c.peerOffsets) == 1 {
 			for peer := range c.peerOffsets {
 				return newRefusedError(RuleClock, "this node's clock shows %s but the clock of %s shows %s, and there is no third node to decide which is right: correct the wrong one (NTP), then try again; until then both nodes reject all changes except revocations",

@@ -30,7 +30,7 @@ func TestSkewedClockBlocksAllWritesExceptRevocations(t *testing.T) {
 	if err := region("aaa"); RuleOf(err) != RuleClock || !strings.Contains(err.Error(), "differs from its peers' by 3s") {
 		t.Errorf("with two peers who agree: %v", err)
 	}
-	if err := n.core.clock.checkTimestamp(&recordEntry{rec: &record.Record{Kind: record.KindHome, HLC: record.HLCAt(now)}}, now); err != nil {
+	if err := n.core.clock.checkTimestamp(&recordEntry{rec: &record.Record{Kind: record.KindPrimary, HLC: record.HLCAt(now)}}, now); err != nil {
 		t.Errorf("a new primary cannot announce itself: %v", err)
 	}
 	n.core.clock.sampleOffset("a-1", now, now, now)

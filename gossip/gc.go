@@ -59,7 +59,7 @@ func (part *recordSet) insertWithRelated(s *recordSet, e *recordEntry) {
 		if part.cachePurges[body.Function] == nil {
 			part.cachePurges[body.Function] = slices.Clone(s.cachePurges[body.Function])
 		}
-	case *record.Home:
+	case *record.Primary:
 		if part.storagePrimaryClaims[body.Function] == nil {
 			part.storagePrimaryClaims[body.Function] = slices.Clone(s.storagePrimaryClaims[body.Function])
 		}

@@ -314,7 +314,7 @@ func TestSnapshotRecordsAreVerifiedUnlessThisNodeWroteTheSnapshot(t *testing.T) 
 func TestNodeSignaturesAreVerifiedUnlessThisNodeWroteTheSnapshot(t *testing.T) {
 	w := newWorld(t)
 	n := w.node("fra-1", "fra")
-	marker, err := record.Decode(w.sign("fra-1", nil, &record.Home{Function: "cart", Number: 10, ClosedAt: 7, Chain: w.chain(signerClaims("fra-1"))}))
+	marker, err := record.Decode(w.sign("fra-1", nil, &record.Primary{Function: "cart", Number: 10, ClosedAt: 7, Chain: w.chain(signerClaims("fra-1"))}))
 	w.must(err)
 	marker.HLC++
 	forged, err := record.Marshal(marker)

@@ -60,9 +60,9 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	defer o.mu.Unlock()
 
 	row := o.status
-	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials)
+	row.Revisions, row.Canaries = maps.Clone(row.Revisions), maps.Clone(row.Canaries)
 	change(&row)
-	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials) // the caller may retain its maps
+	row.Revisions, row.Canaries = maps.Clone(row.Revisions), maps.Clone(row.Canaries) // the caller may retain its maps
 
 	old := &o.status
 	row.Node, row.Incarnation, row.Seq = old.Node, old.Incarnation, old.Seq
@@ -91,7 +91,7 @@ func isUrgentChange(a, b *perigee.Row) bool {
 		a.Full != b.Full ||
 		a.BundleRoom != b.BundleRoom ||
 		!maps.Equal(a.Revisions, b.Revisions) ||
-		!maps.Equal(a.Trials, b.Trials) ||
+		!maps.Equal(a.Canaries, b.Canaries) ||
 		!maps.EqualFunc(a.Optional, b.Optional, sameReplicas) ||
 		!sameIngress(a, b) ||
 		!maps.Equal(a.Stopped, b.Stopped) ||

@@ -174,8 +174,8 @@ func validateStatus(r *perigee.Row) error {
 			return fmt.Errorf("node status has an invalid revision ID (%.40q) or revision load state (%d)", id, w)
 		}
 	}
-	for id, canary := range r.Trials {
-		if len(id) > maxTextFieldBytes || canary > perigee.TrialFailed {
+	for id, canary := range r.Canaries {
+		if len(id) > maxTextFieldBytes || canary > perigee.CanaryFailed {
 			return fmt.Errorf("node status has an invalid revision ID (%.40q) or canary state (%d)", id, canary)
 		}
 	}

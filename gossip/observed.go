@@ -109,7 +109,7 @@ func samePeer(p, q *perigee.Peer) bool {
 		p.ClockOff == q.ClockOff &&
 		p.Row.Digest == q.Row.Digest &&
 		maps.Equal(p.Revisions, q.Revisions) &&
-		maps.Equal(p.Trials, q.Trials) &&
+		maps.Equal(p.Canaries, q.Canaries) &&
 		p.Memory == q.Memory &&
 		maps.Equal(p.Near, q.Near) &&
 		maps.Equal(p.Traffic, q.Traffic) &&

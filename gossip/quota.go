@@ -37,7 +37,7 @@ func (s *recordSet) mayExceedQuota(e *recordEntry) bool {
 		return len(s.domains[body.Host]) > 1
 	case *record.GoodRevision:
 		return len(s.goodRevisions[body.Function]) > 0
-	case *record.Home:
+	case *record.Primary:
 		return len(s.storagePrimaryClaims[body.Function]) > 0
 	}
 	return false

@@ -60,7 +60,7 @@ func (e *recordEntry) isAuthRecord() bool {
 // isNodeRecord reports whether e is signed by a node and is not an authorization record.
 func (e *recordEntry) isNodeRecord() bool {
 	switch body := e.body.(type) {
-	case *record.SharedTLSData, *record.Home, *record.GoodRevision, *record.DomainState:
+	case *record.SharedTLSData, *record.Primary, *record.GoodRevision, *record.DomainState:
 		return true
 	case *record.Domain:
 		return len(body.Chain) > 0
@@ -193,7 +193,7 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 		s.tlsRecords[name] = insertSorted(s.tlsRecords[name], e)
 	case *record.Purge:
 		s.cachePurges[body.Function] = insertSorted(s.cachePurges[body.Function], e)
-	case *record.Home:
+	case *record.Primary:
 		s.storagePrimaryClaims[body.Function] = insertSorted(s.storagePrimaryClaims[body.Function], e)
 	case *record.Domain, *record.DomainState:
 		function, host := e.domainOf()
@@ -228,7 +228,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		if p, ok := e.body.(*record.Purge); ok {
 			purges[p.Function] = true
 		}
-		if h, ok := e.body.(*record.Home); ok {
+		if h, ok := e.body.(*record.Primary); ok {
 			primaries[h.Function] = true
 		}
 		if function, host := e.domainOf(); host != "" {

@@ -140,7 +140,7 @@ func TestAdminAPIReturnsClusterStateAndRejectsMalformedRequests(t *testing.T) {
 		t.Errorf("%+v", fns)
 	}
 	var fn admin.FunctionStatus
-	if read("/v1/functions/a", &fn); fn.Live.ID != rev.ID || !reflect.DeepEqual(fn.Holders, []admin.Holder{{Node: "fra-1", Region: "fra", Groups: []string{"eu", "eu27"}, State: perigee.NodeAlive, Planned: true, Wanted: perigee.Warm, Warmth: perigee.Warm, Trial: perigee.Trying}}) {
+	if read("/v1/functions/a", &fn); fn.Live.ID != rev.ID || !reflect.DeepEqual(fn.Replicas, []admin.Replica{{Node: "fra-1", Region: "fra", Groups: []string{"eu", "eu27"}, State: perigee.NodeAlive, Planned: true, Wanted: perigee.Warm, Warmth: perigee.Warm, Canary: perigee.Trying}}) {
 		t.Errorf("%+v", fn)
 	}
 	var regions []perigee.RegionInfo

@@ -27,7 +27,7 @@ func TestAdvanceReplicaServesTheFirstVisitorAndGivesWay(t *testing.T) {
 		node.SetFree(m.Node(), 100*perigee.GiB)
 	}
 	rev := deploy(t, f, pack(t, "shop", nil, perigee.Policy{})).Revision
-	planned := status(t, f.Operator(), "shop").Plan.Holders
+	planned := status(t, f.Operator(), "shop").Plan.Replicas
 	third := f.Members()[slices.IndexFunc(f.Members(), func(m *devcluster.Member) bool { return !slices.Contains(planned, m.ID()) })]
 	await := func(what string, want perigee.Warmth) {
 		t.Helper()
@@ -86,7 +86,7 @@ func TestFunctionThatBeginsToCallOutLosesItsAdvanceReplicaWithoutAFailure(t *tes
 	}
 	shop := pack(t, "shop", wasmtest.SleepingHandler(300*time.Millisecond, "slow").Bytes(), perigee.Policy{})
 	first := deploy(t, f, shop).Revision
-	planned := status(t, f.Operator(), "shop").Plan.Holders
+	planned := status(t, f.Operator(), "shop").Plan.Replicas
 	third := f.Members()[slices.IndexFunc(f.Members(), func(m *devcluster.Member) bool { return !slices.Contains(planned, m.ID()) })]
 	expect := func(want perigee.Warmth) error {
 		if got := third.View().Observed.Nodes[third.ID()].Revisions[first]; got != want {
@@ -112,7 +112,7 @@ func TestFunctionThatBeginsToCallOutLosesItsAdvanceReplicaWithoutAFailure(t *tes
 	deploy(t, f, shop)
 	eventually(t, time.Minute, "the third region drops the first revision", func() error {
 		// The visitors earn the region a planned replica within seconds, and that stores the revision for a rollback.
-		if slices.Contains(status(t, f.Operator(), "shop").Plan.Holders, third.ID()) {
+		if slices.Contains(status(t, f.Operator(), "shop").Plan.Replicas, third.ID()) {
 			return expect(perigee.Held)
 		}
 		return expect(perigee.Absent)
@@ -141,7 +141,7 @@ func TestFirstPrimaryLeavesTheDeployingNodeOnlyIfThatIsNoReplica(t *testing.T) {
 		for i := 0; ; i++ {
 			name := fmt.Sprint("shop-", i)
 			plan := placement.NewPlanner(f.Members()[0].View()).Plan(&perigee.Function{Name: name, Live: &perigee.Revision{}})
-			if slices.Equal(plan.Holders, planned) {
+			if slices.Equal(plan.Replicas, planned) {
 				fn = pack(t, name, nil, perigee.Policy{})
 				break
 			}
@@ -151,7 +151,7 @@ func TestFirstPrimaryLeavesTheDeployingNodeOnlyIfThatIsNoReplica(t *testing.T) {
 
 		eventually(t, time.Minute, fmt.Sprintf("%s is the primary, and has the code", primary), func() error {
 			v := f.Members()[0].View()
-			homes, has := v.Desired.Homes[fn.Name], v.Observed.Nodes[primary].Revisions[rev]
+			homes, has := v.Desired.Primaries[fn.Name], v.Observed.Nodes[primary].Revisions[rev]
 			if len(homes) == 0 || homes[0].Node != primary || has != perigee.Warm {
 				return fmt.Errorf("the claims are %+v, and the code is %s", homes, has)
 			}

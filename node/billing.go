@@ -78,7 +78,7 @@ func (n *Node) recordStorageUsage(kept []kv.Kept, held time.Duration, now time.T
 	functions := n.View().Desired.Functions
 	for i := range kept {
 		k := &kept[i]
-		if k.Role != kv.KeptHome {
+		if k.Role != kv.KeptPrimary {
 			continue
 		}
 		key := usage.Key{Function: k.Function, Region: n.Claims().Region}

@@ -12,7 +12,7 @@ func TestStorageUsageCountsPrimaryButNotOtherReplicas(t *testing.T) {
 	t.Parallel()
 	n := newSingle(t)
 	kept := []kv.Kept{
-		{Function: "f", Role: kv.KeptHome, Bytes: 3 << 20}, {Function: "f", Role: kv.KeptHome, Bytes: 1 << 20},
+		{Function: "f", Role: kv.KeptPrimary, Bytes: 3 << 20}, {Function: "f", Role: kv.KeptPrimary, Bytes: 1 << 20},
 		{Function: "f", Role: kv.KeptCopy, Bytes: 1 << 30}, {Function: "f", Role: kv.KeptRead, Bytes: 1 << 30},
 	}
 	n.recordStorageUsage(kept, time.Minute, time.Now())

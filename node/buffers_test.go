@@ -65,7 +65,7 @@ func TestEveryKindOfStoreWaitsForTheBufferBudget(t *testing.T) {
 	}
 	primary, other := f.Members()[0], f.Members()[1]
 	eventually(t, time.Minute, "the storage", func() error { return get(primary, "/small") })
-	if claim := (group.Key{Function: "report"}).LatestHome(primary.View()); claim.Node != primary.ID() {
+	if claim := (group.Key{Function: "report"}).LatestPrimary(primary.View()); claim.Node != primary.ID() {
 		primary, other = other, primary
 	}
 	noError(t, get(primary, "/objects/query")) // places the object

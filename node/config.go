@@ -88,7 +88,7 @@ type Config struct {
 	DNSDrainTimeout time.Duration
 	HurrySignals    []os.Signal
 
-	Trial        time.Duration // duration of a new revision's canary run; default 2 s
+	CanaryTime   time.Duration // duration of a new revision's canary run; default 2 s
 	UnloadDelay  time.Duration // how long an unneeded revision stays on the node; 0 = 10 s
 	DrainTimeout time.Duration // time for in-flight requests to finish at shutdown; default 30 s
 	Receipt      string        // default detail level of the Perigee-Receipt response header: "full", "region" (default) or "off"
@@ -156,11 +156,11 @@ func (c Config) withDefaults() (Config, error) {
 		c.DiskReserve = worker.DefaultReserve
 	}
 
-	if c.Trial < 0 {
-		return c, fmt.Errorf("node: invalid Trial (canary duration) %v: must not be negative", c.Trial)
+	if c.CanaryTime < 0 {
+		return c, fmt.Errorf("node: invalid Trial (canary duration) %v: must not be negative", c.CanaryTime)
 	}
-	if c.Trial == 0 {
-		c.Trial = worker.DefaultTrial
+	if c.CanaryTime == 0 {
+		c.CanaryTime = worker.DefaultCanaryTime
 	}
 	if c.DrainTimeout == 0 {
 		c.DrainTimeout = defaultDrainTimeout

@@ -18,7 +18,7 @@ func (c *Config) publicSettings() map[string]any {
 		"dns_wildcard":           c.DNSWildcard,
 		"drain_timeout":          c.DrainTimeout.String(),
 		"dns_drain_timeout":      c.DNSDrainTimeout.String(),
-		"trial_time":             c.Trial.String(),
+		"trial_time":             c.CanaryTime.String(),
 
 		// Each of these is one of a few words.
 		"receipt":        c.Receipt,

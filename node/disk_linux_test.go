@@ -63,7 +63,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	a, b := s.pack("a", guest("1"), perigee.Policy{}), s.pack("b", guest("2"), perigee.Policy{})
 	rev := s.deploy(a)
 	answers(t, s, "a", "1")
-	member.Wait(t, time.Minute, "it passed its trial", func() bool { _, tried := s.View().Observed.Nodes[s.ID()].Trials[rev.ID]; return !tried })
+	member.Wait(t, time.Minute, "it passed its trial", func() bool { _, tried := s.View().Observed.Nodes[s.ID()].Canaries[rev.ID]; return !tried })
 	if st := s.monitor.Status(""); st.Disk != "" {
 		t.Fatalf("there is room, and the status says %q", st.Disk)
 	}

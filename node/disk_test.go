@@ -18,18 +18,18 @@ func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 	first, other := f.Member("fra-1"), f.Member("fra-2")
 	before := pack(t, "before", nil, perigee.Policy{})
 	deploy(t, f, before)
-	holders := func(name string) []perigee.NodeID {
+	replicas := func(name string) []perigee.NodeID {
 		fn, _, err := other.Client().Function(t.Context(), name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return fn.Plan.Holders
+		return fn.Plan.Replicas
 	}
 	both := []perigee.NodeID{first.ID(), other.ID()}
 	eventually(t, time.Minute, "both hold the first", func() error {
 		fn, _, err := other.Client().Function(t.Context(), "before")
 		if err == nil && !fn.Ready() {
-			err = fmt.Errorf("%+v", fn.Holders)
+			err = fmt.Errorf("%+v", fn.Replicas)
 		}
 		return err
 	})
@@ -38,7 +38,7 @@ func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 	node.SetFree(first.Node(), 64*perigee.MiB+1)
 	node.LookAtDisk(first.Node())
 	eventually(t, time.Minute, "the plan names both", func() error {
-		if got := holders("before"); !slices.Equal(got, both) {
+		if got := replicas("before"); !slices.Equal(got, both) {
 			return fmt.Errorf("%v", got)
 		}
 		return nil
@@ -57,18 +57,18 @@ func TestDeployAvoidsNodeWithFullDisk(t *testing.T) {
 		return nil
 	})
 	deploy(t, f, pack(t, "after", nil, perigee.Policy{}))
-	if got := holders("after"); !slices.Equal(got, both[1:]) {
+	if got := replicas("after"); !slices.Equal(got, both[1:]) {
 		t.Errorf("holders of a new function: %v, want %s alone", got, other.ID())
 	}
-	if got := holders("before"); !slices.Equal(got, both) {
+	if got := replicas("before"); !slices.Equal(got, both) {
 		t.Errorf("holders of the one before: %v, want %v", got, both)
 	}
 
 	node.SetFree(first.Node(), perigee.GiB)
 	eventually(t, time.Minute, "it takes new ones again", func() error {
 		fn, _, err := other.Client().Function(t.Context(), "after")
-		if err == nil && (!fn.Ready() || !slices.Equal(fn.Plan.Holders, both)) {
-			err = fmt.Errorf("%+v", fn.Holders)
+		if err == nil && (!fn.Ready() || !slices.Equal(fn.Plan.Replicas, both)) {
+			err = fmt.Errorf("%+v", fn.Replicas)
 		}
 		return err
 	})

@@ -110,8 +110,8 @@ func TestDeployUploadsLanguageEngineThatNoNodeHasAndNodesShareIt(t *testing.T) {
 	}
 	eventually(t, 5*time.Minute, "warm on three nodes", func() error {
 		s, _, err := f.Operator().Function(t.Context(), "js")
-		if err == nil && (s.Live.ID != d.Revision || len(s.Holders) != 3 || !s.Ready()) {
-			err = fmt.Errorf("%s on %+v", s.Live.ID, s.Holders)
+		if err == nil && (s.Live.ID != d.Revision || len(s.Replicas) != 3 || !s.Ready()) {
+			err = fmt.Errorf("%s on %+v", s.Live.ID, s.Replicas)
 		}
 		return err
 	})

@@ -146,8 +146,8 @@ func TestRestoreRollsBackUndecidedRevisionUnlessThatOpensAccess(t *testing.T) {
 			want[name] = second.Revision
 		}
 		eventually(t, time.Minute, "the canary runs", func() error {
-			if s := status(t, op, name); s.Live.ID != second.Revision || s.Holders[0].Trial != perigee.Trying {
-				return fmt.Errorf("replicas %+v", s.Holders)
+			if s := status(t, op, name); s.Live.ID != second.Revision || s.Replicas[0].Canary != perigee.Trying {
+				return fmt.Errorf("replicas %+v", s.Replicas)
 			}
 			return nil
 		})

@@ -38,7 +38,7 @@ func withAdvanceReplica(t *testing.T) (f *devcluster.Cluster, first, third *devc
 		node.SetCapacity(m.Node(), 100*perigee.GiB)
 	}
 	deploy(t, f, pack(t, "shop", nil, perigee.Policy{}))
-	planned := status(t, f.Operator(), "shop").Plan.Holders
+	planned := status(t, f.Operator(), "shop").Plan.Replicas
 	isPlanned := func(m *devcluster.Member) bool { return slices.Contains(planned, m.ID()) }
 	first = f.Members()[slices.IndexFunc(f.Members(), isPlanned)]
 	third = slices.DeleteFunc(slices.Clone(f.Members()), isPlanned)[0]
@@ -114,7 +114,7 @@ func TestRestingCopyGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {
 	hasCopy := func(m *devcluster.Member) bool { return node.StateOf(m.Node()).Groups().RestingBytes() > 0 }
 	eventually(t, time.Minute, "one node has a resting copy", func() error {
 		s, err := f.Operator().State(t.Context(), "shop")
-		r := s.Homes["shop"].Replication
+		r := s.Primaries["shop"].Replication
 		readers := slices.DeleteFunc(slices.Clone(f.Members()), func(m *devcluster.Member) bool { return !hasCopy(m) })
 		if err != nil || r == nil || r.Changing || len(r.Replicas) != 3 || len(readers) != 1 {
 			return fmt.Errorf("%d nodes have one, and the state is %+v, %v", len(readers), r, err)

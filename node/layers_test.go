@@ -54,7 +54,7 @@ func (c *imageCluster) addNode(region perigee.Region, socket string) *Node {
 	_, err := join.Join(c.t.Context(), joining)
 	c.must(err)
 	cfg := singleConfig(c.t, joining.Dir)
-	cfg.Socket, cfg.Containers.Socket, cfg.Trial, cfg.UnloadDelay = joining.Socket, socket, 50*time.Millisecond, 200*time.Millisecond
+	cfg.Socket, cfg.Containers.Socket, cfg.CanaryTime, cfg.UnloadDelay = joining.Socket, socket, 50*time.Millisecond, 200*time.Millisecond
 	n, err := New(cfg)
 	c.must(err)
 	runNode(c.t, n)

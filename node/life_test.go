@@ -341,35 +341,35 @@ func TestDrainingSoleReplicaHandsFunctionToAnotherNodeFirst(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "wdc", "syd")
 	d := deploy(t, f, pack(t, "one", nil, perigee.Policy{Max: 1}))
-	var holder *devcluster.Member
+	var replica *devcluster.Member
 	var others []*devcluster.Member
 	for _, m := range f.Members() {
 		if m.View().Observed.Nodes[m.ID()].Revisions[d.Revision] == perigee.Warm {
-			holder = m
+			replica = m
 		} else {
 			others = append(others, m)
 		}
 	}
 	stop := load(t, f, "one", others...)
-	if err := holder.Client().Drain(t.Context()); err != nil {
+	if err := replica.Client().Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, "it runs elsewhere", func() error {
 		a, err := get(t.Context(), f, others[0], "one")
-		if err == nil && (a.status != 200 || a.receipt.Node == holder.ID()) {
+		if err == nil && (a.status != 200 || a.receipt.Node == replica.ID()) {
 			err = fmt.Errorf("%+v", a)
 		}
 		return err
 	})
 	eventually(t, time.Minute, "one other has it", func() error {
 		s, _, err := others[0].Client().Function(t.Context(), "one")
-		if err == nil && (!s.Ready() || len(s.Plan.Holders) != 1 || s.Plan.Holders[0] == holder.ID()) {
-			err = fmt.Errorf("%+v", s.Holders)
+		if err == nil && (!s.Ready() || len(s.Plan.Replicas) != 1 || s.Plan.Replicas[0] == replica.ID()) {
+			err = fmt.Errorf("%+v", s.Replicas)
 		}
 		return err
 	})
 	t.Logf("%d requests", stop())
-	if s, err := holder.Client().Status(t.Context()); err != nil || s.Ready || s.Why != "draining" {
+	if s, err := replica.Client().Status(t.Context()); err != nil || s.Ready || s.Why != "draining" {
 		t.Errorf("%+v, %v", s, err)
 	}
 }

@@ -92,7 +92,7 @@ func warm(t *testing.T, f *devcluster.Cluster, name string, rev perigee.Revision
 				return err
 			}
 			if s.Live.ID != rev || !s.Ready() || s.Rollout != nil {
-				return fmt.Errorf("%s sees %s on %+v", m.ID(), s.Live.ID, s.Holders)
+				return fmt.Errorf("%s sees %s on %+v", m.ID(), s.Live.ID, s.Replicas)
 			}
 		}
 		return nil

@@ -103,7 +103,7 @@ type Node struct {
 	gatewayChooser  *gateways.Chooser
 	dns             *dns.Server // nil if the DNS server is disabled
 	plans           *worker.Plans
-	canaries        *worker.Trials
+	canaries        *worker.Canaries
 	rollouts        *worker.Rollouts
 	backups         *upload.Service
 	backupLoader    *restore.Loader

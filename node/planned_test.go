@@ -55,7 +55,7 @@ func TestPinAndRemovalWaitForRunningRequest(t *testing.T) {
 	awaitLeaving := func(want ...perigee.NodeID) {
 		eventually(t, time.Minute, "the state is in ams", func() error {
 			ids, err := op.Leaving(ctx, "shop")
-			if primary := ams.Node().View().Desired.Homes["shop"]; err != nil || len(primary) == 0 || primary[0].Node != "ams-1" || !slices.Equal(ids, want) {
+			if primary := ams.Node().View().Desired.Primaries["shop"]; err != nil || len(primary) == 0 || primary[0].Node != "ams-1" || !slices.Equal(ids, want) {
 				return fmt.Errorf("%v are leaving, want %v: %v", ids, want, err)
 			}
 			return nil

@@ -53,7 +53,7 @@ func TestLongLinksToPrimariesAndWorkersAreChosenOnce(t *testing.T) {
 			cluster, primer := viewtest.New(perigee.Manifest{Name: "shop"}), &recordingPrimer{calls: map[primedLink]int{}}
 			cluster.AddNodes(feature.Level, "fra-1", "lon-1", "wdc-1", "tok-1")
 			cluster.ChangePeer("tok-1", holdRevision)
-			cluster.Claim("shop", &perigee.Home{Node: "fra-1", Number: 1 << 44})
+			cluster.Claim("shop", &perigee.Primary{Node: "fra-1", Number: 1 << 44})
 			go primeLinks(t.Context(), self, cluster.View, primer)
 			for _, state := range []perigee.NodeState{perigee.NodeAlive, perigee.NodeDead, perigee.NodeAlive} {
 				cluster.ChangePeer("tok-1", func(p *perigee.Peer) { p.State = state })
@@ -78,7 +78,7 @@ func TestLargeClusterPrimesFewLinksAndKeepsRoomForPrimaries(t *testing.T) {
 		if got := primer.callsAfterAWhile(); len(got) != maxPrimedLinks/2 {
 			t.Errorf("without a primary, the links are %v", got)
 		}
-		cluster.Claim("shop", &perigee.Home{Node: "fra-1", Number: 1 << 44})
+		cluster.Claim("shop", &perigee.Primary{Node: "fra-1", Number: 1 << 44})
 		if got := primer.callsAfterAWhile(); len(got) != maxPrimedLinks {
 			t.Errorf("as a primary, the links are %v", got)
 		}

@@ -99,7 +99,7 @@ func TestRestoredClusterDoesNotRepeatAFinishedRollout(t *testing.T) {
 	again := &single{t: t, dir: cfg.Dir, operator: s.operator}
 	again.open()
 	fn := again.View().Desired.Functions["shop"]
-	rollout := placement.NewRollouts(again.View()).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "syd-1"}}, "")
+	rollout := placement.NewRollouts(again.View()).Of(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1", "syd-1"}}, "")
 	if fn.Live.ID != live.ID || rollout != nil || len(fn.Kept) != 1 {
 		t.Errorf("revision %s is live with the rollout %+v and %d others, want %s everywhere and one other", fn.Live.ID, rollout, len(fn.Kept), live.ID)
 	}

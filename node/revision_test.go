@@ -33,7 +33,7 @@ func TestRollbackRespectsHardPlacementRules(t *testing.T) {
 		t.Errorf("policy %+v, want the soft rules of the first and the hard ones of the second", p)
 	}
 	eventually(t, time.Minute, "nobody holds it against the residency", func() error {
-		for _, h := range status(t, op, "shop").Holders {
+		for _, h := range status(t, op, "shop").Replicas {
 			if h.Region != "wdc" && h.Warmth != perigee.Absent {
 				return fmt.Errorf("%s holds it", h.Node)
 			}

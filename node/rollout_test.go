@@ -58,13 +58,13 @@ func TestRolloutOfCrashingRevisionStopsAtCanaryNode(t *testing.T) {
 	served(t, f, "shop", "good")
 	s := status(t, op, "shop")
 	tried := 0
-	for _, h := range s.Holders {
-		if h.Trial > perigee.Untried {
+	for _, h := range s.Replicas {
+		if h.Canary > perigee.Untried {
 			tried++
 		}
 	}
 	if s.Live.ID != d.Revision || tried != 1 {
-		t.Errorf("%s is live, tried on %d nodes, want %s tried on one: %+v", s.Live.ID, tried, d.Revision, s.Holders)
+		t.Errorf("%s is live, tried on %d nodes, want %s tried on one: %+v", s.Live.ID, tried, d.Revision, s.Replicas)
 	}
 
 	// A failed revision continues only if it is forced.
@@ -105,7 +105,7 @@ func TestReplacedRevisionNeverReturnsAfterTheRollout(t *testing.T) {
 				if fn == nil || fn.Live.ID != status(t, f.Operator(), "shop").Live.ID {
 					return fmt.Errorf("%s lacks the deploy", m.ID())
 				}
-				if r := placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "wdc-1"}}, ""); r != nil {
+				if r := placement.NewRollouts(v).Of(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1", "wdc-1"}}, ""); r != nil {
 					return fmt.Errorf("%s: %s", m.ID(), r.Text())
 				}
 			}

@@ -272,8 +272,8 @@ func TestNewRevisionInTrafficSplitRunsOnColdReplicaWithSecrets(t *testing.T) {
 	f.must(f.deploySplit(candidate, 100))
 	f.await("the split runs", (*placement.Split).Running)
 	before := status(t, op, "shop")
-	if !slices.ContainsFunc(before.Holders, func(h admin.Holder) bool { return h.Node == "wdc-1" && h.Wanted == perigee.Held }) {
-		t.Fatalf("wdc-1 is not a cold replica: %+v", before.Holders)
+	if !slices.ContainsFunc(before.Replicas, func(h admin.Replica) bool { return h.Node == "wdc-1" && h.Wanted == perigee.Held }) {
+		t.Fatalf("wdc-1 is not a cold replica: %+v", before.Replicas)
 	}
 	for _, value := range []string{"one", "two"} {
 		setSecret(value)

@@ -28,7 +28,7 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 	}
 	var primary, remote *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := kv.Home(f.Members()[0].View(), "shop")
+		h, err := kv.Primary(f.Members()[0].View(), "shop")
 		if err != nil {
 			return err
 		}

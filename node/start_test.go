@@ -58,9 +58,9 @@ func aged(t *testing.T) *single {
 		logins    = 140
 		fresh     = 50
 	)
-	birth := time.Now().AddDate(0, 0, -days*terms-1)
+	directory := time.Now().AddDate(0, 0, -days*terms-1)
 	dir := join.Dir(filepath.Join(t.TempDir(), "data"))
-	founded, err := join.Create(join.FoundConfig{Dir: dir, Region: "fra", Domain: "localhost"}, birth)
+	founded, err := join.Create(join.FoundConfig{Dir: dir, Region: "fra", Domain: "localhost"}, directory)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func aged(t *testing.T) *single {
 	var people []ed25519.PrivateKey
 	var records [][]byte
 	for term := range terms {
-		at := birth.AddDate(0, 0, days*term).Add(time.Hour)
+		at := directory.AddDate(0, 0, days*term).Add(time.Hour)
 		chain, err := s.membership.Signer.IssueNode(founded.Cluster, s.Claims(), s.membership.Key(), at)
 		if err != nil {
 			t.Fatal(err)
@@ -90,7 +90,7 @@ func aged(t *testing.T) *single {
 	s.submit(records)
 
 	for term := range terms {
-		at := birth.AddDate(0, 0, days*term).Add(2 * time.Hour)
+		at := directory.AddDate(0, 0, days*term).Add(2 * time.Hour)
 		records = records[:0]
 		first := term * fresh // live functions that the first start finds
 		if term > 0 {

@@ -237,7 +237,7 @@ func sumCells(kept []kv.Kept) (stores []kv.Kept) {
 	for _, k := range kept {
 		id := [2]string{k.Function, k.ID}
 		switch i, seen := positions[id]; {
-		case k.Role != kv.KeptHome:
+		case k.Role != kv.KeptPrimary:
 		case seen && k.Kind == kv.KindObjects:
 			stores[i].Keys += k.Keys
 			stores[i].Bytes += k.Bytes

@@ -69,7 +69,7 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 
 	var primary, survivor *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := kv.Home(f.Members()[0].View(), "shop")
+		h, err := kv.Primary(f.Members()[0].View(), "shop")
 		if err != nil {
 			return err
 		}

@@ -123,7 +123,7 @@ func TestEnvironmentStartsFromBundleOnAnotherNode(t *testing.T) {
 
 	u := newUplink(t, f, record.Scope{})
 	for _, m := range f.Members() {
-		if !slices.Contains(s.Plan.Holders, m.ID()) {
+		if !slices.Contains(s.Plan.Replicas, m.ID()) {
 			staging := packPhotoSite(t, "shop-staging", "second", string(m.Region()))
 			u.wantShare(t, staging, staging, 0, 0.02)
 			return

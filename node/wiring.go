@@ -156,7 +156,7 @@ func (n *Node) initComponents() error {
 	canariesOpened := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records
 		var err error
-		n.canaries, err = worker.OpenTrials(n.cfg.Dir.Path("trials"), n.cfg.Trial, n.log)
+		n.canaries, err = worker.OpenCanaries(n.cfg.Dir.Path("trials"), n.cfg.CanaryTime, n.log)
 		canariesOpened <- err
 	}()
 	if err := cmp.Or(n.initMesh(mux, server), <-canariesOpened); err != nil {
@@ -255,7 +255,7 @@ func (n *Node) initReplicator() {
 		Gossip:           n.gossip,
 		Plans:            n.plans,
 		Rollouts:         n.rollouts,
-		Trials:           n.canaries,
+		Canaries:         n.canaries,
 		Secrets:          n.secrets,
 		State:            n.state,
 		SQL:              n.sql,

@@ -25,7 +25,7 @@ func TestRouteNeedsItsStateBesideItsOtherData(t *testing.T) {
 		v, fn := shopCluster(t, tt.policy)
 		fn.Live.Manifest.State = map[string]perigee.Bucket{"orders": {}}
 		for _, primary := range []perigee.NodeID{"fra-1", "wdc-1", "syd-1"} {
-			v.Desired.Homes[fn.Name][0].Node = primary
+			v.Desired.Primaries[fn.Name][0].Node = primary
 			var page, checkout perigee.Region
 			if anchors := tt.profile.Anchors(fn, v); anchors != nil {
 				page, checkout = anchors[0]["syd"], anchors[1]["syd"]

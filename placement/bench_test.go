@@ -8,8 +8,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// benchWorld spreads n nodes over the built-in regions. One in every holders nodes is warm.
-func benchWorld(n, holders int) (*perigee.View, func(perigee.NodeID) Fact) {
+// benchWorld spreads n nodes over the built-in regions. One in every replicas nodes is warm.
+func benchWorld(n, replicas int) (*perigee.View, func(perigee.NodeID) Fact) {
 	regions := perigee.BuiltinRegions().All()
 	v := &perigee.View{
 		Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions()},
@@ -21,7 +21,7 @@ func benchWorld(n, holders int) (*perigee.View, func(perigee.NodeID) Fact) {
 		p.Region = regions[i%len(regions)].Code
 		p.ID = perigee.NodeID(fmt.Sprintf("%s-%d", p.Region, i))
 		p.Load.Slots = 8
-		if i%holders == 0 {
+		if i%replicas == 0 {
 			p.Revisions = map[perigee.RevisionID]perigee.Warmth{rev: perigee.Warm}
 		}
 		v.Observed.Nodes[p.ID] = p
@@ -35,16 +35,16 @@ func benchWorld(n, holders int) (*perigee.View, func(perigee.NodeID) Fact) {
 func BenchmarkRoute(b *testing.B) {
 	for _, n := range []int{3, 100, 1000} {
 		for _, bm := range []struct {
-			name    string
-			policy  perigee.Policy
-			holders int // one node in this many is a replica
+			name     string
+			policy   perigee.Policy
+			replicas int // one node in this many is a replica
 		}{
 			{"free", perigee.Policy{}, max(1, n/2)},
 			{"everywhere", perigee.Policy{}, 1},
 			{"ruled", perigee.Policy{Residency: []string{"eu"}, Forbid: []string{"lon", "label:old=yes"}, Prefer: []string{"fra", "ams"}}, 2},
 		} {
 			b.Run(fmt.Sprintf("%s/nodes=%d", bm.name, n), func(b *testing.B) {
-				v, fact := benchWorld(n, bm.holders)
+				v, fact := benchWorld(n, bm.replicas)
 				d := Demand{Function: function(bm.policy), Entry: "ams-0"}
 				b.ReportAllocs()
 				for b.Loop() {
@@ -65,7 +65,7 @@ func BenchmarkPlan(b *testing.B) {
 			fn := function(perigee.Policy{Residency: []string{"eu"}, Prefer: []string{"fra"}, Warm: map[string]int{"ams": 1}})
 			b.ReportAllocs()
 			for b.Loop() {
-				if len(pl.Plan(fn).Holders) != 2 {
+				if len(pl.Plan(fn).Replicas) != 2 {
 					b.Fatal("not two holders")
 				}
 			}

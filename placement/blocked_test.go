@@ -63,8 +63,8 @@ func TestReplicaIsAddedWhereTheHostCanBeReached(t *testing.T) {
 		for _, n := range v.Observed.Nodes { // only the coordinator has a result
 			n.Optional = NewScaler(n.ID).Step(v, fleet, noon)
 		}
-		if holders := NewFleet(v).Plan(fn).Holders; !slices.Contains(holders, reaching) || !slices.Contains(holders, "syd-1") {
-			t.Errorf("the replicas are %v, want %s for the checkout and syd-1 for the page", holders, reaching)
+		if replicas := NewFleet(v).Plan(fn).Replicas; !slices.Contains(replicas, reaching) || !slices.Contains(replicas, "syd-1") {
+			t.Errorf("the replicas are %v, want %s for the checkout and syd-1 for the page", replicas, reaching)
 		}
 	}
 }

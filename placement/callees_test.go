@@ -83,7 +83,7 @@ func TestPlanFollowsTheResidencyOfACallee(t *testing.T) {
 	check := func(when string, v *perigee.View, want ...perigee.NodeID) {
 		t.Helper()
 		fleet = fleet.Next(v)
-		if got := fleet.Plan(fn).Holders; !slices.Equal(got, want) {
+		if got := fleet.Plan(fn).Replicas; !slices.Equal(got, want) {
 			t.Errorf("%s: replicas %v, want %v", when, got, want)
 		}
 	}
@@ -100,7 +100,7 @@ func TestOnlyCallFreePagesGetReplicasOutsideTheResidencyOfACallee(t *testing.T) 
 		fleet := NewFleet(v).WithProfiles(func(string) *Profile { return (&Profile{CallFreeShare: share}).Anonymous() })
 		coordinator := fleet.planner.scalingCoordinator(hashName(fn.Name))
 		coordinator.Optional = NewScaler(coordinator.ID).Step(v, fleet, noon)
-		got := NewFleet(v).Plan(fn).Holders
+		got := NewFleet(v).Plan(fn).Replicas
 		if slices.Contains(got, "syd-1") != (share > 0 && maxReplicas != 1) || (!slices.Contains(got, "fra-1") && !slices.Contains(got, "ams-1")) {
 			t.Errorf("share %v: replicas %v", share, got)
 		}

@@ -243,8 +243,8 @@ func (c *policyChecker) checkSurviveSetting() {
 	if goal != perigee.SurviveZone && goal != perigee.SurviveRegion {
 		return
 	}
-	if m := c.policy.Max; m > 0 && m < BaseHolders {
-		c.addError("survive = %q needs %d replicas and max = %d: raise max or remove survive", goal, BaseHolders, m)
+	if m := c.policy.Max; m > 0 && m < BaseReplicas {
+		c.addError("survive = %q needs %d replicas and max = %d: raise max or remove survive", goal, BaseReplicas, m)
 		return
 	}
 	if goal != perigee.SurviveRegion || !c.hasRegionCatalogue || c.rules.isEmpty() {

@@ -46,7 +46,7 @@ func TestContainerIsPlacedAndRoutedOnlyWhereItCanRun(t *testing.T) {
 		fn := containerFunction(perigee.Policy{})
 		request := Demand{Function: fn, Entry: "fra-1"}
 		v := containerView(fn, c.node, perigee.ContainerSupport{Arch: "amd64"})
-		if plan := NewPlanner(v).Plan(fn); fmt.Sprint(plan.Holders) != "[fra-2]" || !strings.Contains(plan.Verdicts[0].Text(), c.why) {
+		if plan := NewPlanner(v).Plan(fn); fmt.Sprint(plan.Replicas) != "[fra-2]" || !strings.Contains(plan.Verdicts[0].Text(), c.why) {
 			t.Errorf("%+v: the plan is %+v", c.node, plan)
 		}
 		if d := Route(request, v, nil, time.Now(), 0); len(d.Candidates) != 1 || d.Candidates[0].Node != "fra-2" {
@@ -81,7 +81,7 @@ func TestCachedPlanFollowsContainerSupportAndRevisions(t *testing.T) {
 		{module, able, none, "[fra-1 fra-2]"},
 	} {
 		fleet = fleet.Next(containerView(step.fn, step.first, step.second))
-		if got := fmt.Sprint(fleet.Plan(step.fn).Holders); got != step.want {
+		if got := fmt.Sprint(fleet.Plan(step.fn).Replicas); got != step.want {
 			t.Errorf("step %d: got %s, want %s", i, got, step.want)
 		}
 	}
@@ -99,7 +99,7 @@ func TestV8IsPlacedAndRoutedOnlyOnNodesWithWorkerd(t *testing.T) {
 	} {
 		v := containerView(fn, node, perigee.ContainerSupport{Arch: "arm64", Workerd: "2026-12-11"})
 		plan, route := NewPlanner(v).Plan(fn), Route(request, v, nil, time.Now(), 0)
-		if fmt.Sprint(plan.Holders) != "[fra-2]" || len(route.Candidates) != 1 || route.Candidates[0].Node != "fra-2" {
+		if fmt.Sprint(plan.Replicas) != "[fra-2]" || len(route.Candidates) != 1 || route.Candidates[0].Node != "fra-2" {
 			t.Errorf("%+v: the plan is %+v, and the route %+v", node, plan, route)
 		}
 

@@ -214,20 +214,20 @@ func (d *planDraft) missingFailureDomains(with *eligibleNode) int {
 	if (*places)[taken(with)] == 0 {
 		have++
 	}
-	return max(0, BaseHolders-have)
+	return max(0, BaseReplicas-have)
 }
 
-// placeMinimumReplicas adds replicas until there are BaseHolders of them and the survive setting is satisfied.
+// placeMinimumReplicas adds replicas until there are BaseReplicas of them and the survive setting is satisfied.
 func (d *planDraft) placeMinimumReplicas() {
 	places, taken := d.failureDomains()
-	for places != nil && countNonZero(*places) < BaseHolders {
+	for places != nil && countNonZero(*places) < BaseReplicas {
 		s := d.placeOnBestNode(func(s *eligibleNode) bool { return (*places)[taken(s)] == 0 }, ReasonSurvives, formatSurviveSetting(d.policy.Survive), 0)
 		if s == nil {
 			d.reportSurviveUnmet(countNonZero(*places))
 			break
 		}
 	}
-	for len(d.replicas) < BaseHolders {
+	for len(d.replicas) < BaseReplicas {
 		s := d.placeOnBestNode(nil, ReasonSpread, "", 0)
 		if s == nil {
 			break
@@ -323,7 +323,7 @@ func (s *eligibleNode) winsTieBreak(other *eligibleNode) bool {
 func (d *planDraft) toPlan() Plan {
 	p := Plan{
 		Function:    d.fn.Name,
-		Holders:     make([]perigee.NodeID, 0, len(d.replicas)),
+		Replicas:    make([]perigee.NodeID, 0, len(d.replicas)),
 		Warm:        make(map[perigee.NodeID]bool, len(d.replicas)),
 		Unsatisfied: d.unmetRequirements,
 		Relaxed:     d.waivedRequirements,
@@ -340,9 +340,9 @@ func (d *planDraft) toPlan() Plan {
 		if s.warm {
 			p.Warm[s.ID] = true
 		}
-		p.Holders = append(p.Holders, s.ID)
+		p.Replicas = append(p.Replicas, s.ID)
 	}
-	slices.Sort(p.Holders)
+	slices.Sort(p.Replicas)
 	return p
 }
 

@@ -56,7 +56,7 @@ func ExamplePlanFunction() {
 	fn := hello(perigee.Policy{Forbid: []string{"na"}, Warm: map[string]int{"fra": 2}})
 	v := view()
 	plan := placement.PlanFunction(fn, v.Observed.Nodes, v.Desired.Regions)
-	fmt.Println("holders:", plan.Holders)
+	fmt.Println("holders:", plan.Replicas)
 	for _, verdict := range plan.Verdicts {
 		fmt.Printf("%s (%s): %s\n", verdict.Node, verdict.Reason, verdict.Text())
 	}

@@ -90,7 +90,7 @@ func TestWhatIfPredictsExtraReplicasWhenTrafficGrowsOrMoves(t *testing.T) {
 	hello := function(perigee.Policy{Warm: map[string]int{"fra": 1, "wdc": 1}})
 	v.Desired.Functions = map[string]*perigee.Function{"hello": hello}
 	v.Observed.Nodes["syd-1"].Traffic = map[string]perigee.Traffic{"hello": {Asked: 16}} // 34 ms per second
-	if got := Foresee(v, hello).Holders; fmt.Sprint(got) != "[fra-1 wdc-1]" {
+	if got := Foresee(v, hello).Replicas; fmt.Sprint(got) != "[fra-1 wdc-1]" {
 		t.Errorf("as it is: %v", got)
 	}
 	calls, offers := NewFleet(v).Demand(v, hello)

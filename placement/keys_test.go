@@ -7,10 +7,10 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// holders plans the function hello and lists its replicas.
-func holders(v *perigee.View, p perigee.Policy) string {
+// replicas plans the function hello and lists its replicas.
+func replicas(v *perigee.View, p perigee.Policy) string {
 	var out []string
-	for _, id := range planOf(v, p).Holders {
+	for _, id := range planOf(v, p).Replicas {
 		out = append(out, string(id))
 	}
 	return strings.Join(out, " ")
@@ -22,15 +22,15 @@ func TestNearRulePlacesReplicasWithLowestLatencyToNamedHost(t *testing.T) {
 	for id, us := range map[perigee.NodeID]uint32{"ams-1": 7000, "fra-1": 400, "fra-2": 900, "wdc-1": 92_000} {
 		v.Observed.Nodes[id].Near = map[string]uint32{"db.example.com:5432": us}
 	}
-	if got := holders(v, policy); got != "fra-1 fra-2" {
+	if got := replicas(v, policy); got != "fra-1 fra-2" {
 		t.Errorf("beside the database: %s", got)
 	}
 	policy.Survive = perigee.SurviveRegion
-	if got := holders(v, policy); got != "ams-1 fra-1" && got != "ams-1 fra-2" {
+	if got := replicas(v, policy); got != "ams-1 fra-1" && got != "ams-1 fra-2" {
 		t.Errorf("beside the database and in two regions: %s", got)
 	}
 	policy.Forbid = []string{"eu"}
-	if got := holders(v, policy); got != "syd-1 wdc-1" {
+	if got := replicas(v, policy); got != "syd-1 wdc-1" {
 		t.Errorf("far from the database: %s", got)
 	}
 }
@@ -40,25 +40,25 @@ func TestNearRulePlacesReplicasBesideNamedFunction(t *testing.T) {
 	db := &perigee.Function{Name: "db", Live: &perigee.Revision{ID: "d1", Manifest: perigee.Manifest{Name: "db", Placement: perigee.Policy{Pin: []string{"syd"}}}}}
 	v.Desired.Functions = map[string]*perigee.Function{"db": db}
 	plan := NewPlanner(v).Plan(function(perigee.Policy{Near: "fn:db"}))
-	if got := plan.Holders; len(got) != 2 || got[0] != "syd-1" || got[1] != "syd-2" {
+	if got := plan.Replicas; len(got) != 2 || got[0] != "syd-1" || got[1] != "syd-2" {
 		t.Errorf("holders %v, want those beside db", got)
 	}
 	// Two functions that are near each other are planned as if one of them had no such rule.
 	db.Live.Manifest.Placement = perigee.Policy{Near: "fn:hello"}
 	v.Desired.Functions["hello"] = function(perigee.Policy{Near: "fn:db"})
-	if plan := NewPlanner(v).Plan(v.Desired.Functions["hello"]); len(plan.Holders) != 2 {
-		t.Errorf("holders %v", plan.Holders)
+	if plan := NewPlanner(v).Plan(v.Desired.Functions["hello"]); len(plan.Replicas) != 2 {
+		t.Errorf("holders %v", plan.Replicas)
 	}
 	// A rule that names a nonexistent function has no effect.
-	if a, b := holders(v, perigee.Policy{Near: "fn:gone"}), holders(v, perigee.Policy{}); a != b {
+	if a, b := replicas(v, perigee.Policy{Near: "fn:gone"}), replicas(v, perigee.Policy{}); a != b {
 		t.Errorf("near a function that is not there: %s, without near %s", a, b)
 	}
 }
 
 func TestSurviveRuleSpreadsReplicasOverZonesOrRegions(t *testing.T) {
 	for _, tt := range []struct {
-		name, survive, nodes, holders, lack string
-		policy                              perigee.Policy
+		name, survive, nodes, replicas, lack string
+		policy                               perigee.Policy
 	}{
 		{"two zones of one region", "zone", "fra-1 zone=a, fra-2 zone=a, fra-3 zone=b", "fra-3 and one", "", perigee.Policy{}},
 		{"one zone only", "zone", "fra-1 zone=a, fra-2 zone=a", "fra-1 fra-2",
@@ -73,11 +73,11 @@ func TestSurviveRuleSpreadsReplicasOverZonesOrRegions(t *testing.T) {
 			tt.policy.Survive = tt.survive
 			p := planOf(cluster(t, strings.Split(tt.nodes, ", ")...), tt.policy)
 			var got []string
-			for _, id := range p.Holders {
+			for _, id := range p.Replicas {
 				got = append(got, string(id))
 			}
-			if s := strings.Join(got, " "); s != tt.holders && !(tt.holders == "fra-3 and one" && len(got) == 2 && got[1] == "fra-3") {
-				t.Errorf("holders %s, want %s", s, tt.holders)
+			if s := strings.Join(got, " "); s != tt.replicas && !(tt.replicas == "fra-3 and one" && len(got) == 2 && got[1] == "fra-3") {
+				t.Errorf("holders %s, want %s", s, tt.replicas)
 			}
 			if lack := strings.Join(p.Unsatisfied, "\n"); lack != tt.lack {
 				t.Errorf("unsatisfied:\n%s\nwant\n%s", lack, tt.lack)
@@ -122,7 +122,7 @@ func TestPolicyCanRestrictWhereRequestRunsByClientRegion(t *testing.T) {
 			t.Errorf("entry %s, caller %q: %s, want %s", tt.entry, tt.caller, s, tt.want)
 		}
 	}
-	if got := holders(v, policy); (!strings.Contains(got, "sao-1") && !strings.Contains(got, "wdc-1")) || (!strings.Contains(got, "fra-1") && !strings.Contains(got, "ams-1")) {
+	if got := replicas(v, policy); (!strings.Contains(got, "sao-1") && !strings.Contains(got, "wdc-1")) || (!strings.Contains(got, "fra-1") && !strings.Contains(got, "ams-1")) {
 		t.Errorf("holders %s, want one for each rule", got)
 	}
 	// With no allowed node available, the request is refused instead of running elsewhere.
@@ -142,7 +142,7 @@ func TestLargerNodesGetMoreFunctions(t *testing.T) {
 	for i := range 2000 {
 		fn := function(perigee.Policy{Max: 1})
 		fn.Name = "f" + strings.Repeat("x", i%7) + string(rune('a'+i%26)) + strings.Repeat("y", i/26)
-		held[pl.Plan(fn).Holders[0]]++
+		held[pl.Plan(fn).Replicas[0]]++
 	}
 	if n := held["fra-1"]; n < 800 || n > 1200 { // 3 shares of 6
 		t.Errorf("the node with 3 shares of 6 holds %d of 2000: %v", n, held)

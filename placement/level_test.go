@@ -25,7 +25,7 @@ func TestPlansAndRoutesAvoidANodeWhileItIsTooOld(t *testing.T) {
 		fleet = fleet.Next(w.View())
 		choices := placement.NewChoices(fn, "fra-1", "", w.View(), func(perigee.NodeID) placement.Fact { return placement.Fact{} }, time.Now())
 
-		planned, routed := slices.Contains(fleet.Plan(fn).Holders, "fra-1"), choices.Node(0) == "fra-1"
+		planned, routed := slices.Contains(fleet.Plan(fn).Replicas, "fra-1"), choices.Node(0) == "fra-1"
 		if want := level == feature.Level; planned != want || routed != want {
 			t.Errorf("level %d: planned %t, routed %t", level, planned, routed)
 		}

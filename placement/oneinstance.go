@@ -37,11 +37,11 @@ const (
 )
 
 func instanceReadiness(p *perigee.Peer, id perigee.RevisionID) int {
-	_, known := p.Trials[id] // a node that has just restarted names its revisions only there
+	_, known := p.Canaries[id] // a node that has just restarted names its revisions only there
 	switch {
 	case p.Revisions[id] == perigee.Warm && p.Stopped[id] == 0:
 		return instanceRunning
-	case p.Revisions[id] > perigee.Absent || (known && p.Trials[id] != perigee.Untried):
+	case p.Revisions[id] > perigee.Absent || (known && p.Canaries[id] != perigee.Untried):
 		return imageStored
 	}
 	return imageMissing
@@ -93,7 +93,7 @@ func (r *routeRequest) containerOrder(draft *planDraft) func(a, b *perigee.Peer)
 		switch {
 		case plan.Warm[p.ID]:
 			return 0
-		case slices.Contains(plan.Holders, p.ID):
+		case slices.Contains(plan.Replicas, p.ID):
 			return 1
 		}
 		return 2
@@ -111,7 +111,7 @@ func (r *routeRequest) serverOrder(draft *planDraft) func(a, b *perigee.Peer) in
 		preference[draft.nodes[i].ID] = draft.sortKey(&draft.nodes[i])
 	}
 	var primary perigee.NodeID
-	if claims := r.view.Desired.Homes[r.Function.Name]; len(claims) > 0 && r.Function.Live.Manifest.KeepsState() {
+	if claims := r.view.Desired.Primaries[r.Function.Name]; len(claims) > 0 && r.Function.Live.Manifest.KeepsState() {
 		primary = claims[0].Node
 	}
 

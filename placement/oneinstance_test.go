@@ -23,13 +23,13 @@ func instanceView(name string, p perigee.Policy) (*perigee.Function, *perigee.Vi
 func servingAndStandby(t *testing.T, fn *perigee.Function, v *perigee.View) (serving, standby *perigee.Peer) {
 	t.Helper()
 	plan := NewPlanner(v).Plan(fn)
-	if len(plan.Holders) != 2 || len(plan.Warm) != 1 {
-		t.Fatalf("%+v has the replicas %v, and %v are warm", fn.Policy(), plan.Holders, plan.Warm)
+	if len(plan.Replicas) != 2 || len(plan.Warm) != 1 {
+		t.Fatalf("%+v has the replicas %v, and %v are warm", fn.Policy(), plan.Replicas, plan.Warm)
 	}
-	if plan.Warm[plan.Holders[1]] {
-		slices.Reverse(plan.Holders)
+	if plan.Warm[plan.Replicas[1]] {
+		slices.Reverse(plan.Replicas)
 	}
-	return v.Observed.Nodes[plan.Holders[0]], v.Observed.Nodes[plan.Holders[1]]
+	return v.Observed.Nodes[plan.Replicas[0]], v.Observed.Nodes[plan.Replicas[1]]
 }
 
 func TestStandbySucceedsTheOneInstance(t *testing.T) {
@@ -77,7 +77,7 @@ func TestAllGatewaysChooseTheSameInstance(t *testing.T) {
 		}
 	}
 	expect("nothing runs", serving)
-	serving.Revisions[id], serving.Trials = perigee.Absent, map[perigee.RevisionID]perigee.Trial{id: perigee.TrialNone}
+	serving.Revisions[id], serving.Canaries = perigee.Absent, map[perigee.RevisionID]perigee.Canary{id: perigee.CanaryNone}
 	expect("the serving node is being upgraded", serving)
 	standby.Revisions[id] = perigee.Warm
 	expect("only the standby runs", standby)
@@ -99,7 +99,7 @@ func TestServerStartsAtItsDataAndStaysWhereItRuns(t *testing.T) {
 	}
 
 	first := v.Observed.Nodes[InstanceNode(fn, v, nil)]
-	second := v.Observed.Nodes[plan.Holders[1-slices.Index(plan.Holders, first.ID)]]
+	second := v.Observed.Nodes[plan.Replicas[1-slices.Index(plan.Replicas, first.ID)]]
 	for _, p := range []*perigee.Peer{first, second} {
 		p.Revisions, p.Stopped = map[perigee.RevisionID]perigee.Warmth{id: perigee.Warm}, map[perigee.RevisionID]uint32{id: 1}
 	}
@@ -114,13 +114,13 @@ func TestServerStartsAtItsDataAndStaysWhereItRuns(t *testing.T) {
 	}
 	expect("without data", first)
 
-	v.Desired.Homes = map[string][]*perigee.Home{fn.Name: {{Node: second.ID}}}
+	v.Desired.Primaries = map[string][]*perigee.Primary{fn.Name: {{Node: second.ID}}}
 	expect("before its start", second)
 
 	first.Stopped = nil
 	expect("away from its primary", first)
 
-	first.State, v.Desired.Homes = perigee.NodeDead, nil
+	first.State, v.Desired.Primaries = perigee.NodeDead, nil
 	expect("after a failure", second)
 
 	first.State, first.Stopped, second.Stopped = perigee.NodeAlive, second.Stopped, nil

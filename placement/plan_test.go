@@ -25,7 +25,7 @@ func sixteen(t testing.TB) *perigee.View {
 // show formats a plan's replicas with their region and zone, and "*" if they are kept warm.
 func show(v *perigee.View, p Plan) string {
 	var out []string
-	for _, id := range p.Holders {
+	for _, id := range p.Replicas {
 		s := string(v.Observed.Nodes[id].Region)
 		if z := v.Observed.Nodes[id].Zone; z != "" {
 			s += "/" + z
@@ -49,13 +49,13 @@ func TestPlanAssignsNoNewBundlesToNodeWithFullDisk(t *testing.T) {
 	full := *v.Observed.Nodes["fra-1"]
 	full.Full, full.Revisions = true, map[perigee.RevisionID]perigee.Warmth{"abc": perigee.Held}
 	v.Observed.Nodes["fra-1"] = &full
-	if p := NewPlanner(v).Plan(fn); !slices.Equal(p.Holders, []perigee.NodeID{"fra-1", "fra-2"}) {
-		t.Errorf("with the bundle: holders %v", p.Holders)
+	if p := NewPlanner(v).Plan(fn); !slices.Equal(p.Replicas, []perigee.NodeID{"fra-1", "fra-2"}) {
+		t.Errorf("with the bundle: holders %v", p.Replicas)
 	}
 	full.Revisions = nil
 	p := NewPlanner(v).Plan(fn)
-	if !slices.Equal(p.Holders, []perigee.NodeID{"fra-2"}) || p.Verdicts[0].Reason != ReasonDiskFull || !strings.Contains(p.Verdicts[0].Text(), "full") {
-		t.Errorf("without the bundle: holders %v, %s", p.Holders, p.Verdicts[0].Text())
+	if !slices.Equal(p.Replicas, []perigee.NodeID{"fra-2"}) || p.Verdicts[0].Reason != ReasonDiskFull || !strings.Contains(p.Verdicts[0].Text(), "full") {
+		t.Errorf("without the bundle: holders %v, %s", p.Replicas, p.Verdicts[0].Text())
 	}
 	fn.Live.Manifest.Placement.Pin = []string{"node:fra-1"}
 	if p := NewPlanner(v).Plan(fn); len(p.Unsatisfied) != 1 || !strings.Contains(p.Unsatisfied[0], "(fra-1 is disk-full); free space on that disk") {
@@ -72,8 +72,8 @@ func TestRefusedBundleKeepsOnlyLargeBundlesOffANode(t *testing.T) {
 	fn := function(perigee.Policy{Pin: []string{"fra"}})
 	for size, want := range map[perigee.Bytes][]perigee.NodeID{50: {"fra-1", "fra-2"}, 51: {"fra-2"}} {
 		fn.Live.Size = size * perigee.MiB
-		if p := NewPlanner(v).Plan(fn); !slices.Equal(slices.Sorted(slices.Values(p.Holders)), want) {
-			t.Errorf("%d MiB: holders %v, want %v", size, p.Holders, want)
+		if p := NewPlanner(v).Plan(fn); !slices.Equal(slices.Sorted(slices.Values(p.Replicas)), want) {
+			t.Errorf("%d MiB: holders %v, want %v", size, p.Replicas, want)
 		}
 	}
 
@@ -129,8 +129,8 @@ func TestPlanSpreadsReplicasOverZonesAndRegions(t *testing.T) {
 		fn := function(perigee.Policy{})
 		fn.Name = fmt.Sprintf("fn-%d", i)
 		p := pl.Plan(fn)
-		if len(p.Holders) != 2 || v.Observed.Nodes[p.Holders[0]].Region == v.Observed.Nodes[p.Holders[1]].Region {
-			t.Errorf("%s is held by %v", fn.Name, p.Holders)
+		if len(p.Replicas) != 2 || v.Observed.Nodes[p.Replicas[0]].Region == v.Observed.Nodes[p.Replicas[1]].Region {
+			t.Errorf("%s is held by %v", fn.Name, p.Replicas)
 		}
 		fn = function(perigee.Policy{Warm: map[string]int{"eu": 4}})
 		fn.Name = fmt.Sprintf("fn-%d", i)
@@ -152,7 +152,7 @@ func TestPlanSkipsDeadDrainingDepartedAndRevokedNodes(t *testing.T) {
 		{[]string{"fra-1 suspect", "fra-2 suspect draining", "wdc-1"}, "fra-1 wdc-1"},
 	} {
 		p := planOf(cluster(t, tt.nodes...), perigee.Policy{})
-		if got := strings.Trim(fmt.Sprint(p.Holders), "[]"); got != tt.want {
+		if got := strings.Trim(fmt.Sprint(p.Replicas), "[]"); got != tt.want {
 			t.Errorf("%v: holders %s, want %s", tt.nodes, got, tt.want)
 		}
 		if (len(p.Unsatisfied) > 0) != (tt.want == "") {
@@ -292,7 +292,7 @@ func texts(p Plan) string {
 func TestPlannerAndStandalonePlanFunctionChooseSameReplicas(t *testing.T) {
 	v := sixteen(t)
 	a, b := planOf(v, perigee.Policy{Pin: []string{"eu"}}), PlanFunction(function(perigee.Policy{Pin: []string{"eu"}}), v.Observed.Nodes, v.Desired.Regions)
-	if !slices.Equal(a.Holders, b.Holders) || !maps.Equal(a.Warm, b.Warm) || !slices.Equal(a.Verdicts, b.Verdicts) {
+	if !slices.Equal(a.Replicas, b.Replicas) || !maps.Equal(a.Warm, b.Warm) || !slices.Equal(a.Verdicts, b.Verdicts) {
 		t.Errorf("Planner says %+v, PlanFunction %+v", a, b)
 	}
 }

@@ -36,8 +36,8 @@ func TestIncrementalPlansMatchFreshPlans(t *testing.T) {
 				if got, want := fleet.Plan(v.Desired.Functions[name]), fresh.Plan(v.Desired.Functions[name]); !reflect.DeepEqual(got, want) {
 					t.Fatalf("world %d, step %d, %+v:\n%+v\nanew\n%+v", i, step, *v.Desired.Functions[name].Policy(), got, want)
 				}
-				if full := fresh.Explain(v.Desired.Functions[name]); !slices.Equal(full.Holders, fresh.Plan(v.Desired.Functions[name]).Holders) {
-					t.Fatalf("explained %v, planned %v", full.Holders, fresh.Plan(v.Desired.Functions[name]).Holders)
+				if full := fresh.Explain(v.Desired.Functions[name]); !slices.Equal(full.Replicas, fresh.Plan(v.Desired.Functions[name]).Replicas) {
+					t.Fatalf("explained %v, planned %v", full.Replicas, fresh.Plan(v.Desired.Functions[name]).Replicas)
 				}
 			}
 		}
@@ -136,9 +136,9 @@ func TestReturningNodeGetsItsDemandReplicaBack(t *testing.T) {
 			return v
 		}
 
-		holders := NewFleet(view(true)).Next(view(false)).Plan(fn).Holders
-		if !slices.Contains(holders, wanted) {
-			t.Errorf("after %s has returned, the holders are %v", wanted, holders)
+		replicas := NewFleet(view(true)).Next(view(false)).Plan(fn).Replicas
+		if !slices.Contains(replicas, wanted) {
+			t.Errorf("after %s has returned, the holders are %v", wanted, replicas)
 		}
 	}
 }

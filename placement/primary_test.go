@@ -115,7 +115,7 @@ func TestMovesThatCloseSocketsAreHalfAnHourApart(t *testing.T) {
 
 func TestPrimaryStaysWithoutALastingGainThatRepaysTheMove(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	for name, trial := range map[string]primaryTrial{
+	for name, canary := range map[string]primaryTrial{
 		"a large state with little traffic": {bytes: 10 << 30, traffic: everyInterval(time.Second, "syd")},
 		"many sockets with little traffic":  {sockets: 1000, traffic: everyInterval(time.Second, "syd")},
 		"only triggers":                     {traffic: everyInterval(time.Second, "")},
@@ -134,21 +134,21 @@ func TestPrimaryStaysWithoutALastingGainThatRepaysTheMove(t *testing.T) {
 			return append(writesFrom("", 10), "syd")
 		}},
 	} {
-		trial.start = "fra"
-		if moves := trial.run(time.Hour); len(moves) > 0 {
+		canary.start = "fra"
+		if moves := canary.run(time.Hour); len(moves) > 0 {
 			t.Errorf("%s: %+v", name, moves)
 		}
 	}
 }
 
 func TestPrimaryFollowsSparseTrafficAndHeavyTrafficToALargeState(t *testing.T) {
-	for name, trial := range map[string]primaryTrial{
+	for name, canary := range map[string]primaryTrial{
 		"sparse":                         {traffic: everyInterval(time.Minute, "syd")},
 		"the only node on its continent": {quorums: map[perigee.Region]time.Duration{"fra": 90 * time.Millisecond, "syd": 230 * time.Millisecond}, traffic: everyInterval(time.Second, "syd")},
 		"large":                          {bytes: 10 << 30, traffic: func(time.Duration) []perigee.Region { return writesFrom("syd", 10) }},
 	} {
-		trial.start = "fra"
-		if moves := trial.run(20 * time.Minute); len(moves) != 1 || moves[0].To != "syd" {
+		canary.start = "fra"
+		if moves := canary.run(20 * time.Minute); len(moves) != 1 || moves[0].To != "syd" {
 			t.Errorf("%s: %+v", name, moves)
 		}
 	}

@@ -36,7 +36,7 @@ func databaseInFrankfurt() map[perigee.NodeID]int {
 func shopCluster(t *testing.T, policy perigee.Policy) (*perigee.View, *perigee.Function) {
 	v, fn := cluster(t, "fra-1 warm", "wdc-1 warm", "syd-1 warm"), function(policy)
 	v.Desired.Functions = map[string]*perigee.Function{fn.Name: fn}
-	v.Desired.Homes = map[string][]*perigee.Home{fn.Name: {{Node: "wdc-1"}}}
+	v.Desired.Primaries = map[string][]*perigee.Primary{fn.Name: {{Node: "wdc-1"}}}
 	v.Observed.Nodes["syd-1"].Traffic = map[string]perigee.Traffic{fn.Name: {Asked: 2000}}
 	return v, fn
 }
@@ -83,7 +83,7 @@ func TestRouteFollowsPrimaryWithoutNewMeasurements(t *testing.T) {
 	if got := p.Costs(fn, v)[1].On("syd-1"); got != 600*time.Millisecond {
 		t.Errorf("%v, want three times the measured distance", got)
 	}
-	v.Desired.Homes[fn.Name][0].Node = "syd-1"
+	v.Desired.Primaries[fn.Name][0].Node = "syd-1"
 	if r := p.Explain(fn, v)[1]; r.Runs != "syd" || r.Saved != 0 {
 		t.Errorf("after the move: %+v", r)
 	}
@@ -155,8 +155,8 @@ func TestPlannerPlacesReplicasForEachRoute(t *testing.T) {
 		for _, o := range coordinator.Optional[fn.Name] {
 			useful = append(useful, o.Node)
 		}
-		if holders := NewFleet(v).Plan(fn).Holders; !slices.Contains(holders, tt.want) || slices.Contains(useful, tt.no) {
-			t.Errorf("%s: replicas %v, of which on demand %v; want %s and not %q", name, holders, useful, tt.want, tt.no)
+		if replicas := NewFleet(v).Plan(fn).Replicas; !slices.Contains(replicas, tt.want) || slices.Contains(useful, tt.no) {
+			t.Errorf("%s: replicas %v, of which on demand %v; want %s and not %q", name, replicas, useful, tt.want, tt.no)
 		}
 	}
 }

@@ -170,7 +170,7 @@ func planViolation(w *world, p Plan) string {
 			seats = append(seats, n.NodeClaims)
 		}
 	}
-	for _, id := range p.Holders {
+	for _, id := range p.Replicas {
 		switch {
 		case !mayRun(policy, nodes[id].NodeClaims, w.truth):
 			return fmt.Sprintf("holder %s is not allowed", id)
@@ -178,15 +178,15 @@ func planViolation(w *world, p Plan) string {
 			return fmt.Sprintf("holder %s is out of service", id)
 		}
 	}
-	base := min(BaseHolders, len(seats))
+	base := min(BaseReplicas, len(seats))
 	if policy.Max > 0 {
 		base = min(base, policy.Max)
-		if len(p.Holders) > policy.Max {
-			return fmt.Sprintf("%d holders, max %d", len(p.Holders), policy.Max)
+		if len(p.Replicas) > policy.Max {
+			return fmt.Sprintf("%d holders, max %d", len(p.Replicas), policy.Max)
 		}
 	}
-	if len(p.Holders) < base {
-		return fmt.Sprintf("%d holders, want at least %d", len(p.Holders), base)
+	if len(p.Replicas) < base {
+		return fmt.Sprintf("%d holders, want at least %d", len(p.Replicas), base)
 	}
 	count := func(place string, set func(perigee.NodeID) bool) (n int) {
 		t, err := perigee.ParseTerm(place)
@@ -198,7 +198,7 @@ func planViolation(w *world, p Plan) string {
 		return n
 	}
 	all := func(perigee.NodeID) bool { return true }
-	holds := func(id perigee.NodeID) bool { return slices.Contains(p.Holders, id) }
+	holds := func(id perigee.NodeID) bool { return slices.Contains(p.Replicas, id) }
 	warm := func(id perigee.NodeID) bool { return p.Warm[id] }
 	short := false
 	for _, place := range policy.Pin {
@@ -239,9 +239,9 @@ func planViolation(w *world, p Plan) string {
 				have[key(s)] = true
 			}
 		}
-		soft = len(have) < BaseHolders
-		if len(have) < min(BaseHolders, len(can)) && policy.Max == 0 {
-			return fmt.Sprintf("survives in %d places, want %d", len(have), min(BaseHolders, len(can)))
+		soft = len(have) < BaseReplicas
+		if len(have) < min(BaseReplicas, len(can)) && policy.Max == 0 {
+			return fmt.Sprintf("survives in %d places, want %d", len(have), min(BaseReplicas, len(can)))
 		}
 	}
 	for place, n := range policy.Warm {

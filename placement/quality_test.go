@@ -197,7 +197,7 @@ func planAll(v *perigee.View, n int) (held map[string]bool, perNode map[perigee.
 	for i := range n {
 		fn := function(policies[i%len(policies)])
 		fn.Name = fmt.Sprintf("fn-%d", i)
-		for _, id := range pl.Plan(fn).Holders {
+		for _, id := range pl.Plan(fn).Replicas {
 			held[fn.Name+" "+string(id)] = true
 			perNode[id]++
 		}
@@ -252,11 +252,11 @@ func TestPlanSpreadsFunctionsEvenly(t *testing.T) {
 	for i := range functions {
 		fn := function(perigee.Policy{})
 		fn.Name = fmt.Sprintf("fn-%d", i)
-		for _, id := range pl.Plan(fn).Holders {
+		for _, id := range pl.Plan(fn).Replicas {
 			count[id]++
 		}
 	}
-	const mean = functions * BaseHolders / 100 // 100, so the standard deviation is 10
+	const mean = functions * BaseReplicas / 100 // 100, so the standard deviation is 10
 	for _, id := range nodes {
 		if n := count[perigee.NodeID(id)]; n < mean/2 || n > mean*3/2 {
 			t.Errorf("%s holds %d functions, the mean is %d", id, n, mean)

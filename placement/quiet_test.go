@@ -21,12 +21,12 @@ func quietStage(t *testing.T, size perigee.Bytes) (s *stage, far []string) {
 	return s, slices.DeleteFunc(regions, s.holds)
 }
 
-func (s *stage) holders() []perigee.NodeID {
-	return s.fleet.Plan(s.view.Desired.Functions["hello"]).Holders
+func (s *stage) replicas() []perigee.NodeID {
+	return s.fleet.Plan(s.view.Desired.Functions["hello"]).Replicas
 }
 
 func (s *stage) holds(region string) bool {
-	return slices.ContainsFunc(s.holders(), func(id perigee.NodeID) bool { return string(id[:3]) == region })
+	return slices.ContainsFunc(s.replicas(), func(id perigee.NodeID) bool { return string(id[:3]) == region })
 }
 
 // trickle sends requests from a region, so many seconds apart. Like a node, it reports a rounded average every ten seconds.
@@ -62,7 +62,7 @@ func TestQuietFunctionIsLocalFromFifthRequestForADay(t *testing.T) {
 		for _, region := range slices.Backward(far) {
 			s.trickle(region, 4, gap)
 			if !s.holds(region) {
-				t.Errorf("after four requests from %s, %d s apart: %v", region, gap, s.holders())
+				t.Errorf("after four requests from %s, %d s apart: %v", region, gap, s.replicas())
 			}
 		}
 		s.idle(20 * time.Hour)
@@ -80,8 +80,8 @@ func TestLargeQuietFunctionOnlyMovesItsReplicas(t *testing.T) {
 	s, far := quietStage(t, 2*maxSelfContainedBundle)
 	for i, requests := range []int{4, 4, 20} {
 		s.trickle(far[i], requests, 30)
-		if !s.holds(far[i]) || len(s.holders()) != BaseHolders {
-			t.Fatalf("after requests from %s: %v", far[i], s.holders())
+		if !s.holds(far[i]) || len(s.replicas()) != BaseReplicas {
+			t.Fatalf("after requests from %s: %v", far[i], s.replicas())
 		}
 	}
 	moves := len(s.changes)
@@ -117,18 +117,18 @@ func TestQuietReplicaSurvivesRestartAndChangeOfCoordinator(t *testing.T) {
 	s.fleet = NewFleet(s.view)
 	s.second()
 	if !s.holds(far[0]) {
-		t.Fatalf("after a restart of all nodes: %v", s.holders())
+		t.Fatalf("after a restart of all nodes: %v", s.replicas())
 	}
 	s.set(coordinator, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 	s.idle(time.Hour)
 	if !s.in(far[0]) {
-		t.Errorf("after the coordinator died: %v", s.holders())
+		t.Errorf("after the coordinator died: %v", s.replicas())
 	}
 }
 
 func TestNearestNodeGetsAReplicaAlthoughEveryRouteFollowsItsData(t *testing.T) {
 	s, far := quietStage(t, perigee.MiB)
-	data := s.holders()[0]
+	data := s.replicas()[0]
 	s.profile = &Profile{
 		Routes:    []RouteProfile{{Name: "GET /", Rates: map[perigee.Region]float64{perigee.Region(far[0]): 1}, Trips: []RoundTrips{queries(5, database)}}},
 		Distances: map[string]map[perigee.NodeID]time.Duration{database: {data: time.Millisecond}},
@@ -136,7 +136,7 @@ func TestNearestNodeGetsAReplicaAlthoughEveryRouteFollowsItsData(t *testing.T) {
 	s.trickle(far[0], 5, 20)
 	s.idle(time.Hour)
 	if !s.holds(far[0]) || !s.holds(string(data[:3])) {
-		t.Errorf("clients in %s, data beside %s: %v", far[0], data, s.holders())
+		t.Errorf("clients in %s, data beside %s: %v", far[0], data, s.replicas())
 	}
 }
 
@@ -150,7 +150,7 @@ func TestQuietFunctionOnV8Grows(t *testing.T) {
 	for _, region := range far {
 		s.trickle(region, 4, 20)
 	}
-	if got := s.holders(); len(got) <= BaseHolders {
+	if got := s.replicas(); len(got) <= BaseReplicas {
 		t.Errorf("the replicas are %v", got)
 	}
 }
@@ -174,7 +174,7 @@ func TestQuietFunctionThatCallsOutGrowsOnlyAsASmallModule(t *testing.T) {
 		for _, region := range far {
 			s.trickle(region, 4, 20)
 		}
-		if got := s.holders(); (len(got) > BaseHolders) != c.grows {
+		if got := s.replicas(); (len(got) > BaseReplicas) != c.grows {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
@@ -186,13 +186,13 @@ func TestLargeQuietFunctionShrinksOnceItCallsOut(t *testing.T) {
 		s.trickle(region, 4, 20)
 	}
 	s.idle(time.Hour)
-	if got := s.holders(); len(got) <= BaseHolders {
+	if got := s.replicas(); len(got) <= BaseReplicas {
 		t.Fatalf("while it is self-contained: %v", got)
 	}
 
 	s.view.Desired.Functions["hello"].Live.Manifest.Outbound = []string{"https://db.example.com"}
 	s.idle(time.Hour)
-	if got := s.holders(); len(got) != BaseHolders {
+	if got := s.replicas(); len(got) != BaseReplicas {
 		t.Errorf("with outbound: %v", got)
 	}
 }

@@ -19,7 +19,7 @@ func rolloutWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Funct
 		p := &perigee.Peer{State: perigee.NodeAlive}
 		p.ID, p.Region = perigee.NodeID(name), perigee.Region(region)
 		p.Revisions = map[perigee.RevisionID]perigee.Warmth{"old": perigee.Warm}
-		p.Trials = map[perigee.RevisionID]perigee.Trial{}
+		p.Canaries = map[perigee.RevisionID]perigee.Canary{}
 		say, silent := strings.CutSuffix(say, "*")
 		if silent {
 			p.State = perigee.NodeDead
@@ -28,13 +28,13 @@ func rolloutWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Funct
 		case "passed":
 			p.Revisions["new"] = perigee.Warm
 		case "restarted":
-			p.Trials["new"] = perigee.TrialNone
+			p.Canaries["new"] = perigee.CanaryNone
 		case "held":
-			p.Revisions["new"], p.Trials["new"] = perigee.Held, perigee.Untried
+			p.Revisions["new"], p.Canaries["new"] = perigee.Held, perigee.Untried
 		case "trying":
-			p.Revisions["new"], p.Trials["new"] = perigee.Warm, perigee.Trying
+			p.Revisions["new"], p.Canaries["new"] = perigee.Warm, perigee.Trying
 		case "failed":
-			p.Trials["new"] = perigee.TrialFailed
+			p.Canaries["new"] = perigee.CanaryFailed
 		}
 		nodes[p.ID] = p
 	}
@@ -49,7 +49,7 @@ func rolloutOf(fn *perigee.Function, plan Plan, nodes map[perigee.NodeID]*perige
 
 // Each case states which nodes run the new revision. The others run the old one.
 func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
-	holders := []string{"ams-1", "ams-2", "fra-1", "fra-2"}
+	replicas := []string{"ams-1", "ams-2", "fra-1", "fra-2"}
 	for _, tt := range []struct {
 		name, nodes string
 		stage       Stage
@@ -76,8 +76,8 @@ func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			nodes, fn := rolloutWorld(tt.nodes)
 			plan := Plan{Function: "f"}
-			for _, id := range holders {
-				plan.Holders = append(plan.Holders, perigee.NodeID(id))
+			for _, id := range replicas {
+				plan.Replicas = append(plan.Replicas, perigee.NodeID(id))
 			}
 			r := rolloutOf(fn, plan, nodes)
 			stage := Stage("")
@@ -85,7 +85,7 @@ func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
 				stage = r.Stage
 			}
 			var runs []string
-			for _, id := range holders {
+			for _, id := range replicas {
 				on := r.On(fn, nodes[perigee.NodeID(id)])
 				if on == nil {
 					t.Fatalf("%s runs nothing", id)
@@ -117,8 +117,8 @@ func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
 func TestFailedRolloutFallsBackToLastRevisionThatDidNotFail(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:failed fra-2:held")
 	fn.Kept = []*perigee.Revision{{ID: "worse"}, fn.Kept[0]}
-	nodes["fra-2"].Trials["worse"] = perigee.TrialFailed
-	r := rolloutOf(fn, Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}, nodes)
+	nodes["fra-2"].Canaries["worse"] = perigee.CanaryFailed
+	r := rolloutOf(fn, Plan{Replicas: []perigee.NodeID{"fra-1", "fra-2"}}, nodes)
 	if r.Before != "old" || r.Function(fn).Live.ID != "old" {
 		t.Errorf("%+v", r)
 	}
@@ -128,7 +128,7 @@ func TestFailedRolloutFallsBackToLastRevisionThatDidNotFail(t *testing.T) {
 func TestFirstRevisionRunsOnlyOnCanaryNodeUntilItPasses(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held")
 	fn.Kept = nil
-	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
+	plan := Plan{Replicas: []perigee.NodeID{"fra-1", "fra-2"}}
 	r := rolloutOf(fn, plan, nodes)
 	if r.On(fn, nodes["fra-1"]) != fn || r.On(fn, nodes["fra-2"]) != nil {
 		t.Errorf("%+v", r)
@@ -139,7 +139,7 @@ func TestFirstRevisionRunsOnlyOnCanaryNodeUntilItPasses(t *testing.T) {
 	if len(d.Candidates) != 1 || d.Candidates[0].Node != "fra-1" {
 		t.Errorf("candidates %+v, refusal %+v", d.Candidates, d.Refusal)
 	}
-	nodes["fra-1"].Trials["new"] = perigee.TrialFailed
+	nodes["fra-1"].Canaries["new"] = perigee.CanaryFailed
 	r = rolloutOf(fn, plan, nodes)
 	d = Route(Demand{Function: fn, Entry: "fra-2", Rollout: r}, v, nil, v.Observed.At, 0)
 	if d.Refusal == nil || !strings.Contains(d.Refusal.Detail, "stopped: the revision failed on fra-1") {
@@ -149,7 +149,7 @@ func TestFirstRevisionRunsOnlyOnCanaryNodeUntilItPasses(t *testing.T) {
 
 func TestRolloutIgnoresNodesOutsidePlacement(t *testing.T) {
 	nodes, fn := rolloutWorld("fra-1:trying fra-2:held syd-1:failed")
-	plan := Plan{Holders: []perigee.NodeID{"fra-1", "fra-2"}}
+	plan := Plan{Replicas: []perigee.NodeID{"fra-1", "fra-2"}}
 	if r := rolloutOf(fn, plan, nodes); r.Stage != StageOne {
 		t.Errorf("%s, want %s", r.Stage, StageOne)
 	}
@@ -161,7 +161,7 @@ func TestRolloutReachesAllNodesWhicheverOrderTheyPassCanary(t *testing.T) {
 	words := []string{"ams-1", "ams-2", "fra-1", "fra-2", "lon-1"}
 	plan := Plan{}
 	for _, w := range words {
-		plan.Holders = append(plan.Holders, perigee.NodeID(w))
+		plan.Replicas = append(plan.Replicas, perigee.NodeID(w))
 	}
 	for seed := range 20 {
 		says := map[string]string{}

@@ -138,7 +138,7 @@ func newDistanceModel(p *Profile, fn *perigee.Function, v *perigee.View) *distan
 		rtts:     newRTTCache(v.Desired.Regions),
 		byRegion: map[string]map[perigee.Region]time.Duration{},
 	}
-	if claims := v.Desired.Homes[fn.Name]; len(claims) > 0 {
+	if claims := v.Desired.Primaries[fn.Name]; len(claims) > 0 {
 		for _, id := range []perigee.NodeID{claims[0].Standby, claims[0].Node} { // the standby is the likely successor
 			if n := v.Observed.Nodes[id]; n != nil && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 				m.primary = n

@@ -86,7 +86,7 @@ func (s *stage) second() {
 	}
 	s.fleet = s.fleet.Next(s.view)
 	plan := s.fleet.Plan(s.view.Desired.Functions["hello"])
-	for _, id := range plan.Holders {
+	for _, id := range plan.Replicas {
 		if s.planned[id].IsZero() {
 			s.planned[id] = s.now
 		}
@@ -95,7 +95,7 @@ func (s *stage) second() {
 		}
 	}
 	for id := range s.planned {
-		if !slices.Contains(plan.Holders, id) {
+		if !slices.Contains(plan.Replicas, id) {
 			delete(s.planned, id)
 			s.set(id, func(p *perigee.Peer) { p.Revisions[rev] = perigee.Absent })
 		}
@@ -150,7 +150,7 @@ func TestScalerAddsAndRemovesReplicasWithDemand(t *testing.T) {
 	if got := s.optional(); len(got) > 0 {
 		t.Errorf("nobody calls any more: %v", got)
 	}
-	if got := s.fleet.Plan(s.view.Desired.Functions["hello"]).Holders; len(got) != BaseHolders {
+	if got := s.fleet.Plan(s.view.Desired.Functions["hello"]).Replicas; len(got) != BaseReplicas {
 		t.Errorf("nobody calls any more: holders %v", got)
 	}
 	s.calls(map[string]float64{"tok": 2})
@@ -174,13 +174,13 @@ func TestScalerAddsNearbyReplicasWhenConcurrentRequestsExceedCapacity(t *testing
 	s.set("fra-1", func(p *perigee.Peer) { p.Traffic["hello"] = perigee.Traffic{Asked: 50000, Busy: 2000, Slots: 8} })
 	s.seconds(2)
 	near := 0
-	for _, id := range s.fleet.Plan(s.view.Desired.Functions["hello"]).Holders {
+	for _, id := range s.fleet.Plan(s.view.Desired.Functions["hello"]).Replicas {
 		if r := s.view.Observed.Nodes[id].Region; r == "fra" || r == "lon" {
 			near++
 		}
 	}
 	if near != 4 { // 20 concurrent requests need 20/(0.7*8) = 3.6 replicas
-		t.Errorf("20 requests at once of holders that take 8: %v", s.fleet.Plan(s.view.Desired.Functions["hello"]).Holders)
+		t.Errorf("20 requests at once of holders that take 8: %v", s.fleet.Plan(s.view.Desired.Functions["hello"]).Replicas)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestScalerLimitsRateOfReplicaMoves(t *testing.T) {
 	}
 	s.calls(rates)
 	s.second()
-	if got := len(s.optional()); got > replicaMoveBurst+BaseHolders { // plus the base replicas, which were not added for demand
+	if got := len(s.optional()); got > replicaMoveBurst+BaseReplicas { // plus the base replicas, which were not added for demand
 		t.Errorf("%d at once", got)
 	}
 	s.seconds(60)
@@ -373,7 +373,7 @@ func TestRegionRedundancyWinsOverDemandWhenReplicaCountIsCapped(t *testing.T) {
 		p.Optional = map[string][]perigee.Optional{"hello": {{Node: "fra-1"}, {Node: "fra-2"}}}
 	})
 	plan := NewPlanner(s.view).Plan(s.view.Desired.Functions["hello"])
-	if len(plan.Unsatisfied) > 0 || len(plan.Holders) != 2 || !slices.Contains(plan.Holders, "fra-1") || slices.Contains(plan.Holders, "fra-2") {
+	if len(plan.Unsatisfied) > 0 || len(plan.Replicas) != 2 || !slices.Contains(plan.Replicas, "fra-1") || slices.Contains(plan.Replicas, "fra-2") {
 		t.Errorf("%+v", plan)
 	}
 }

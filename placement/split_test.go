@@ -18,7 +18,7 @@ func splitWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Functio
 
 func splitOf(fn *perigee.Function, nodes map[perigee.NodeID]*perigee.Peer) *Split {
 	v := &perigee.View{Desired: &perigee.Desired{Regions: perigee.BuiltinRegions()}, Observed: &perigee.Observed{Nodes: nodes}}
-	return NewRollouts(v).SplitOf(fn, Plan{Holders: []perigee.NodeID{"fra-1", "ams-1"}})
+	return NewRollouts(v).SplitOf(fn, Plan{Replicas: []perigee.NodeID{"fra-1", "ams-1"}})
 }
 
 func TestTrafficSplitRunsOnlyAfterCanaryPasses(t *testing.T) {

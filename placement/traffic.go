@@ -75,10 +75,10 @@ type replicaLocation struct {
 }
 
 // Waiting returns the total network latency of one second's requests, given these replicas. Lower is better.
-func (c *Calls) Waiting(fn *perigee.Function, holders []perigee.NodeID, v *perigee.View) time.Duration {
+func (c *Calls) Waiting(fn *perigee.Function, replicas []perigee.NodeID, v *perigee.View) time.Duration {
 	t := currentNearTarget(fn, v)
 	var sites []replicaLocation
-	for _, id := range holders {
+	for _, id := range replicas {
 		if p := v.Observed.Nodes[id]; p != nil {
 			sites = append(sites, replicaLocation{id: id, region: p.Region, nearTargetRTT: t.rttFrom(p)})
 		}

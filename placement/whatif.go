@@ -102,13 +102,13 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 			Function:    name,
 			Calls:       calls[name],
 			Gains:       onDemandLatencyGains(end.onDemandReplicas[name], plansThen[name]),
-			After:       plansThen[name].Holders,
+			After:       plansThen[name].Replicas,
 			Unsatisfied: plansThen[name].Unsatisfied,
 			Relaxed:     plansThen[name].Relaxed,
 		}
 		old := v.Desired.Functions[name]
 		if old != nil {
-			f.Before = plansNow[name].Holders
+			f.Before = plansNow[name].Replicas
 		}
 
 		for _, id := range f.After {
@@ -147,7 +147,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 func onDemandLatencyGains(list []perigee.Optional, p Plan) map[perigee.NodeID]uint32 {
 	out := map[perigee.NodeID]uint32{}
 	for _, o := range list {
-		if slices.Contains(p.Holders, o.Node) {
+		if slices.Contains(p.Replicas, o.Node) {
 			out[o.Node] = o.Gain
 		}
 	}
@@ -275,7 +275,7 @@ func applyPlans(v *perigee.View, plans map[string]Plan) *perigee.View {
 	}
 	for name, plan := range plans {
 		rev := v.Desired.Functions[name].Live.ID
-		for _, id := range plan.Holders {
+		for _, id := range plan.Replicas {
 			nodes[id].Revisions[rev] = perigee.Held
 			if plan.Warm[id] {
 				nodes[id].Revisions[rev] = perigee.Warm
@@ -344,8 +344,8 @@ func overloadedNodes(v *perigee.View, plans map[string]Plan) []string {
 	}
 	load := map[perigee.NodeID]float64{}
 	for name, n := range busy {
-		for _, id := range plans[name].Holders {
-			load[id] += n / float64(len(plans[name].Holders))
+		for _, id := range plans[name].Replicas {
+			load[id] += n / float64(len(plans[name].Replicas))
 		}
 	}
 	out := []string{}

@@ -98,19 +98,19 @@ func measureForwardingOverhead(ctx context.Context, f *devcluster.Cluster, m *pe
 	if err != nil {
 		return err
 	}
-	var holder, other *devcluster.Member
+	var replica, other *devcluster.Member
 	for _, member := range f.Members() {
-		if slices.Contains(s.Plan.Holders, member.ID()) {
-			holder = member
+		if slices.Contains(s.Plan.Replicas, member.ID()) {
+			replica = member
 		} else {
 			other = member
 		}
 	}
-	if holder == nil || other == nil {
-		return fmt.Errorf("replicas of %s are %v: need at least one replica and one other node", m.Name, s.Plan.Holders)
+	if replica == nil || other == nil {
+		return fmt.Errorf("replicas of %s are %v: need at least one replica and one other node", m.Name, s.Plan.Replicas)
 	}
 	const warmUp, turns = 500, 4000
-	clients := []*http.Client{f.Client(holder), f.Client(other)}
+	clients := []*http.Client{f.Client(replica), f.Client(other)}
 	var took [2][]time.Duration
 	for i := range warmUp + turns {
 		for n, client := range clients {
@@ -203,11 +203,11 @@ func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Mani
 		return err
 	}
 	for _, member := range f.Members() {
-		holds := slices.Contains(s.Plan.Holders, member.ID())
+		holds := slices.Contains(s.Plan.Replicas, member.ID())
 		name := "request_hop"
 		if holds {
 			name = "request_local"
-			if member.ID() != s.Plan.Holders[0] {
+			if member.ID() != s.Plan.Replicas[0] {
 				continue
 			}
 		}

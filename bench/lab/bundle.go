@@ -109,11 +109,11 @@ func waitWarmOnAllNodes(ctx context.Context, name string, rev perigee.RevisionID
 				return err
 			}
 			has := false
-			for _, h := range s.Holders {
+			for _, h := range s.Replicas {
 				has = has || (h.Node == m.ID && h.Warmth == perigee.Warm)
 			}
 			if !has {
-				return fmt.Errorf("node %s is not a warm replica; replicas: %v", m.ID, s.Holders)
+				return fmt.Errorf("node %s is not a warm replica; replicas: %v", m.ID, s.Replicas)
 			}
 		}
 		return nil

@@ -27,8 +27,8 @@ func measureLatencyOverRTT(ctx context.Context, b *benchEnv) error {
 	}
 	defer c.Lab.Close()
 	all := c.Members()
-	holder := all[0]
-	if err := b.deployWarm(ctx, c, "near", wasmtest.Answer("near"), fmt.Sprintf("placement.pin = [%q]", holder.Region)); err != nil {
+	replica := all[0]
+	if err := b.deployWarm(ctx, c, "near", wasmtest.Answer("near"), fmt.Sprintf("placement.pin = [%q]", replica.Region)); err != nil {
 		return err
 	}
 	var worst time.Duration
@@ -45,8 +45,8 @@ func measureLatencyOverRTT(ctx context.Context, b *benchEnv) error {
 			}
 		}
 		client.CloseIdleConnections()
-		over := stats.NearestRank(took, 0.5) - c.Lab.RTT(from.Node, holder.Node)
-		logf("rtt: a request from %s to %s takes %v longer than the network round trip", from.Region, holder.Region, over.Round(10*time.Microsecond))
+		over := stats.NearestRank(took, 0.5) - c.Lab.RTT(from.Node, replica.Node)
+		logf("rtt: a request from %s to %s takes %v longer than the network round trip", from.Region, replica.Region, over.Round(10*time.Microsecond))
 		worst = max(worst, over)
 	}
 	printResult("lab_p50_over_rtt_ms", ms(worst))

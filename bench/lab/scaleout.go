@@ -111,12 +111,12 @@ func logReplicaChanges(ctx context.Context, m *cluster.Member, name string, zero
 		s, _, err := m.Client.Function(ctx, name)
 		if err == nil {
 			var warm, planned []string
-			for _, h := range s.Holders {
+			for _, h := range s.Replicas {
 				if h.Warmth == perigee.Warm {
 					warm = append(warm, string(h.Node))
 				}
 			}
-			for _, id := range s.Plan.Holders {
+			for _, id := range s.Plan.Replicas {
 				planned = append(planned, string(id))
 			}
 			slices.Sort(warm)

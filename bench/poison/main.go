@@ -192,7 +192,7 @@ func countCrashedNodes(ctx context.Context) (crashed int, err error) {
 	if err := c.deploy(ctx, good, admin.DeployOptions{Rollout: placement.RolloutAll}); err != nil {
 		return 0, err
 	}
-	if err := c.waitForStatus(ctx, "wait for the working revision on all nodes", func(f *admin.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Holders) == 4 }); err != nil {
+	if err := c.waitForStatus(ctx, "wait for the working revision on all nodes", func(f *admin.FunctionStatus) bool { return f.Ready() && f.Rollout == nil && len(f.Replicas) == 4 }); err != nil {
 		return 0, err
 	}
 	if err := c.deploy(ctx, bad, admin.DeployOptions{}); err != nil {
@@ -319,7 +319,7 @@ func (c *cluster) waitForStatus(ctx context.Context, what string, ok func(*admin
 	return retry(ctx, what, func() error {
 		f, _, err := c.nodes[len(c.nodes)-1].client().Function(ctx, "shop")
 		if err == nil && !ok(f) {
-			err = fmt.Errorf("rollout: %s; replicas: %+v", f.Rollout.Text(), f.Holders)
+			err = fmt.Errorf("rollout: %s; replicas: %+v", f.Rollout.Text(), f.Replicas)
 		}
 		return err
 	})

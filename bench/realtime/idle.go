@@ -72,15 +72,15 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 		return err
 	}
 	c.Kill()
-	home := stored.Homes[function].Home
+	primary := stored.Primaries[function].Primary
 	view := &perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
 		Functions: map[string]*perigee.Function{function: fn.Function},
-		Homes:     map[string][]*perigee.Home{function: {&home}},
+		Primaries: map[string][]*perigee.Primary{function: {&primary}},
 		Regions:   perigee.BuiltinRegions(),
 	}}
 	s := kv.New(kv.Config{
 		Dir:    c.StateDir(0),
-		Self:   perigee.NodeClaims{ID: home.Node},
+		Self:   perigee.NodeClaims{ID: primary.Node},
 		View:   func() *perigee.View { return view },
 		Logger: slog.New(slog.DiscardHandler),
 		Watch:  func(ctx context.Context) <-chan struct{} { return ctx.Done() },

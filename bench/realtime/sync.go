@@ -98,10 +98,10 @@ const config :Workerd.Config = (
 
 // withSyncServers is withServers for the program in app.
 func (b *bench) withSyncServers(ctx context.Context, dir, app string, use func([2]server) error) error {
-	home := filepath.Join(dir, "workerd")
+	primary := filepath.Join(dir, "workerd")
 	bundle := esbuild.Build(esbuild.BuildOptions{
 		EntryPoints: []string{filepath.Join(app, "worker.js")},
-		Outfile:     filepath.Join(home, "bundle.js"),
+		Outfile:     filepath.Join(primary, "bundle.js"),
 		Write:       true,
 		Bundle:      true,
 		Format:      esbuild.FormatESModule,
@@ -114,7 +114,7 @@ func (b *bench) withSyncServers(ctx context.Context, dir, app string, use func([
 	if err != nil {
 		return err
 	}
-	process, err := serve.StartWorkerd(ctx, packagesDir, home, fmt.Sprintf(syncWorkerdConfig, home, addr))
+	process, err := serve.StartWorkerd(ctx, packagesDir, primary, fmt.Sprintf(syncWorkerdConfig, primary, addr))
 	if err != nil {
 		return err
 	}

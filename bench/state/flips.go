@@ -27,7 +27,7 @@ const (
 func (b *bench) measureFlips(ctx context.Context, dir string) error {
 	m := perigee.Manifest{Name: "flips", State: map[string]perigee.Bucket{"kv": {}}}
 	image := filepath.Join(dir, "image")
-	home, synced, err := writeCrashImage(ctx, filepath.Join(dir, "original"), image, m)
+	primary, synced, err := writeCrashImage(ctx, filepath.Join(dir, "original"), image, m)
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (b *bench) measureFlips(ctx context.Context, dir string) error {
 		if err := copyWithFlip(image, trial, offset, rng.IntN(8), rng.IntN(2) == 0); err != nil {
 			return err
 		}
-		s := openService(ctx, trial, home.Node, m, home)
+		s := openService(ctx, trial, primary.Node, m, primary)
 		missing, wrong := s.countLosses(ctx, m)
 		if warned := len(s.Warnings()) > 0; wrong > 0 || (missing > 0 && !warned) {
 			silent++
@@ -65,7 +65,7 @@ func (b *bench) measureFlips(ctx context.Context, dir string) error {
 
 // writeCrashImage writes keys and copies the files while they are open. It returns the size of the write-ahead log at a
 // point before the last sync.
-func writeCrashImage(ctx context.Context, dir, image string, m perigee.Manifest) (_ *perigee.Home, synced int, _ error) {
+func writeCrashImage(ctx context.Context, dir, image string, m perigee.Manifest) (_ *perigee.Primary, synced int, _ error) {
 	s, err := startService(ctx, dir, "node", m)
 	if err != nil {
 		return nil, 0, err
@@ -85,7 +85,7 @@ func writeCrashImage(ctx context.Context, dir, image string, m perigee.Manifest)
 			return nil, 0, fmt.Errorf("put: %d %s", status, body)
 		}
 	}
-	return s.view.Load().Desired.Homes[m.Name][0], synced, os.CopyFS(image, os.DirFS(dir))
+	return s.view.Load().Desired.Primaries[m.Name][0], synced, os.CopyFS(image, os.DirFS(dir))
 }
 
 func walPath(dir string) (string, error) {

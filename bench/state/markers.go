@@ -56,7 +56,7 @@ func isMarker(encoded []byte) bool {
 	switch p := payload.(type) {
 	case *record.Pointer:
 		return p.EndsPreview
-	case *record.Home:
+	case *record.Primary:
 		return p.ClosedAt != 0
 	}
 	return false

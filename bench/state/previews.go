@@ -87,7 +87,7 @@ func (c *agingCluster) cyclePreviews(ctx context.Context, branch string, count i
 	}
 
 	err = await(ctx, func() error {
-		if groups := len(c.Members()[0].View().Desired.Homes); groups > 1 {
+		if groups := len(c.Members()[0].View().Desired.Primaries); groups > 1 {
 			return fmt.Errorf("%d removed previews still have a group", groups-1)
 		}
 		return nil

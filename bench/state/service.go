@@ -30,17 +30,17 @@ func startService(ctx context.Context, dir string, self perigee.NodeID, m perige
 	return s, nil
 }
 
-// openService opens the state in dir, in a cluster that has the given Home records.
-func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest, homes ...*perigee.Home) *service {
+// openService opens the state in dir, in a cluster that has the given Primary records.
+func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest, primaries ...*perigee.Primary) *service {
 	s := &service{}
-	setHomes := func(homes ...*perigee.Home) {
+	setHomes := func(primaries ...*perigee.Primary) {
 		s.view.Store(&perigee.View{Observed: &perigee.Observed{}, Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
 			Regions:   perigee.BuiltinRegions(),
-			Homes:     map[string][]*perigee.Home{m.Name: homes},
+			Primaries: map[string][]*perigee.Primary{m.Name: primaries},
 		}})
 	}
-	setHomes(homes...)
+	setHomes(primaries...)
 	s.Service = kv.New(kv.Config{
 		Dir:    dir,
 		Self:   perigee.NodeClaims{ID: self},
@@ -49,7 +49,7 @@ func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee
 		Full:   func() error { return nil },
 		Logger: warningLogger(),
 		Claim: func(_ context.Context, _ string, number uint64, _ perigee.NodeID) error {
-			setHomes(&perigee.Home{Node: self, Number: number})
+			setHomes(&perigee.Primary{Node: self, Number: number})
 			return nil
 		},
 	})

@@ -46,7 +46,7 @@ func TestObjectsAreFoundInAnyCell(t *testing.T) {
 	s.awaitVoters()
 	wdc, fra, syd := cluster.Members()[0], cluster.Members()[1], cluster.Members()[2]
 
-	// An object starts in its birth cell if a slow machine takes too long to place it.
+	// An object starts in its directory if a slow machine takes too long to place it.
 	room, attempt := "", 0
 	poll.Until(t, "an object that starts at its hint", func() bool {
 		attempt++

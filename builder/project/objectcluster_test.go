@@ -171,10 +171,10 @@ type objectSession struct{ *session }
 func (s objectSession) awaitVoters() (primary *devcluster.Member, others []*devcluster.Member) {
 	poll.Until(s.t, "three voters with the code", func() bool {
 		v := s.cluster.Members()[0].View()
-		primary = s.cluster.Member(v.Desired.Homes[s.function][0].Node)
+		primary = s.cluster.Member(v.Desired.Primaries[s.function][0].Node)
 		all, err := primary.Client().State(s.t.Context(), s.function)
 		s.check(err)
-		r := all.Homes[s.function].Replication
+		r := all.Primaries[s.function].Replication
 		return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m kv.Replica) bool { return !m.Voter || !m.Current }) &&
 			!slices.ContainsFunc(v.Observed.ByID(), func(p *perigee.Peer) bool {
 				return p.Revisions[v.Desired.Functions[s.function].Live.ID] != perigee.Warm

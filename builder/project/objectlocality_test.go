@@ -91,7 +91,7 @@ func (s localitySession) awaitObjectOn(m *devcluster.Member, class string) {
 	poll.Until(s.t, "a "+class+" is on "+string(m.ID()), func() bool {
 		all, _ := m.Client().State(s.t.Context(), s.function)
 		return slices.ContainsFunc(all.Objects, func(k kv.Kept) bool {
-			return k.Bucket == class && k.Node == m.ID() && k.Role == kv.KeptHome && k.Keys > 0
+			return k.Bucket == class && k.Node == m.ID() && k.Role == kv.KeptPrimary && k.Keys > 0
 		})
 	})
 }

@@ -149,14 +149,14 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 	})
 	run("failover", "node", func(s *session) {
 		primary := func() *devcluster.Member {
-			return cluster.Member(members[0].View().Desired.Homes["node"][0].Node)
+			return cluster.Member(members[0].View().Desired.Primaries["node"][0].Node)
 		}
 		first := primary()
 		others := slices.DeleteFunc(slices.Clone(members), func(m *devcluster.Member) bool { return m == first })
 		poll.Until(s.t, "three voters", func() bool {
 			all, err := first.Client().State(s.t.Context(), "node")
 			s.check(err)
-			r := all.Homes["node"].Replication
+			r := all.Primaries["node"].Replication
 			return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m kv.Replica) bool { return !m.Voter || !m.Current })
 		})
 		poll.Until(s.t, "the code on every voter, although the plan has two replicas", func() bool {

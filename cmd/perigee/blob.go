@@ -101,7 +101,7 @@ func (t *clusterTarget) listBlobStores(cmd *cobra.Command, function string) erro
 	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
 	out.EmptyMessage = "no blob stores on the running nodes"
 	for _, k := range s.Blobs {
-		if k.Role == kv.KeptHome || k.Role == kv.KeptRemoved {
+		if k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved {
 			list = append(list, k)
 			out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), formatStoreSize(k))
 		}

@@ -150,9 +150,9 @@ func checkDevFlags(d *dev.Config, listen string) (err error) {
 // devDataDir returns the default directory for a project's databases and blobs. It is outside the project, from where they
 // could be committed, or published as static files.
 func devDataDir(dir string) (string, error) {
-	home, errHome := configHomeDir()
+	home, errPrimary := configHomeDir()
 	dir, err := filepath.Abs(pipeline.ProjectDir(dir))
-	return filepath.Join(home, "dev", filepath.Base(dir)+"-"+digest.Sum([]byte(dir)).Short()), errors.Join(errHome, err)
+	return filepath.Join(home, "dev", filepath.Base(dir)+"-"+digest.Sum([]byte(dir)).Short()), errors.Join(errPrimary, err)
 }
 
 // hasManifest reports whether path is a directory with a manifest. The path may also name a source file.

@@ -10,7 +10,7 @@ import (
 func TestRemovalWarningListsStoresWithoutAPrimary(t *testing.T) {
 	all := []kv.Kept{
 		{Bucket: "led", Node: "a", Role: kv.KeptCopy},
-		{Bucket: "led", Node: "b", Role: kv.KeptHome},
+		{Bucket: "led", Node: "b", Role: kv.KeptPrimary},
 		{Bucket: "electing", Node: "a", Role: kv.KeptCopy},
 		{Bucket: "electing", Node: "b", Role: kv.KeptCopy},
 		{Bucket: "old", Node: "a", Role: kv.KeptAside},

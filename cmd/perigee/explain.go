@@ -45,12 +45,12 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 				return err
 			}
 
-			var primary *admin.StateHome
+			var primary *admin.StatePrimary
 			var primaryErr error // the placement is worth printing without it
 			if s.Live.Manifest.KeepsState() {
 				var all admin.State
 				all, primaryErr = p.State(cmd.Context(), s.Name)
-				if h, ok := all.Homes[s.Name]; ok {
+				if h, ok := all.Primaries[s.Name]; ok {
 					primary = &h
 				}
 			}
@@ -60,10 +60,10 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
 					*admin.FunctionStatus
-					State   *admin.StateHome `json:"state,omitempty"`
-					Routing *admin.Routes    `json:"routing,omitempty"`
-					Hints   []admin.Problem  `json:"hints,omitempty"`
-					Compute string           `json:"compute_hint,omitempty"`
+					State   *admin.StatePrimary `json:"state,omitempty"`
+					Routing *admin.Routes       `json:"routing,omitempty"`
+					Hints   []admin.Problem     `json:"hints,omitempty"`
+					Compute string              `json:"compute_hint,omitempty"`
 				}{s, primary, routes, hints, computing})
 			}
 
@@ -94,7 +94,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 }
 
 // explainState prints which nodes store a function's state, why, and with which guarantee. h is nil if it has no primary yet.
-func explainState(w io.Writer, function string, h *admin.StateHome) {
+func explainState(w io.Writer, function string, h *admin.StatePrimary) {
 	fmt.Fprintln(w)
 	if h == nil {
 		fmt.Fprintln(w, "Its state has no primary yet: `perigee status` shows the next step, or deploy it again.")
@@ -134,7 +134,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	fmt.Fprintf(w, "%s, revision %s, %s\n  %s\n\n", s.Name, s.Live.ID, s.Live.Size, strings.Join(rules, "\n  "))
 
 	is := map[perigee.NodeID]perigee.Warmth{}
-	for _, h := range s.Holders {
+	for _, h := range s.Replicas {
 		is[h.Node] = h.Warmth
 	}
 

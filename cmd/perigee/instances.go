@@ -57,12 +57,12 @@ func printInstances(w io.Writer, s *admin.FunctionStatus) {
 		printServerInstances(w, s, setting)
 		return
 	}
-	serving := slices.IndexFunc(s.Holders, func(h admin.Holder) bool { return h.Wanted == perigee.Warm })
+	serving := slices.IndexFunc(s.Replicas, func(h admin.Replica) bool { return h.Wanted == perigee.Warm })
 	switch {
 	case setting != "" && s.Policy().Max != 1:
 		fmt.Fprintf(w, "it can run as several instances because of %s, so the app must %s\n", setting, condition)
 	case setting == "" && serving >= 0:
-		fmt.Fprintf(w, "one instance runs, on %s (placement.prefer chooses the place); two overlap during a deploy or a network partition\n", s.Holders[serving].Node)
+		fmt.Fprintf(w, "one instance runs, on %s (placement.prefer chooses the place); two overlap during a deploy or a network partition\n", s.Replicas[serving].Node)
 	}
 }
 
@@ -74,8 +74,8 @@ func printServerInstances(w io.Writer, s *admin.FunctionStatus, setting string) 
 	}
 
 	where := ""
-	if i := slices.IndexFunc(s.Holders, func(h admin.Holder) bool { return h.Warmth == perigee.Warm && !h.Stopped }); i >= 0 {
-		where = " on " + string(s.Holders[i].Node)
+	if i := slices.IndexFunc(s.Replicas, func(h admin.Replica) bool { return h.Warmth == perigee.Warm && !h.Stopped }); i >= 0 {
+		where = " on " + string(s.Replicas[i].Node)
 	}
 	fmt.Fprintf(w, "it runs as one long-lived server%s; to run it near every visitor, with fresh memory for each request, set isolation = \"request\"\n", where)
 }

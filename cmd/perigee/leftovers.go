@@ -31,7 +31,7 @@ func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.UserClient, func
 	for _, warning := range leftoverWarnings(function, s, excluded) {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
-	if _, hasState := s.Homes[function]; !hasState {
+	if _, hasState := s.Primaries[function]; !hasState {
 		return
 	}
 	previews, err := previewsWithDataOn(ctx, p, function, excluded)
@@ -82,7 +82,7 @@ func leftoverWarnings(function string, s admin.State, excluded []perigee.NodeID)
 				"save what you need with `perigee state export --id`, then delete it with `perigee state discard %[2]s %[1]s/%[3]s`", k.Node, k.Group(), k.Copy))
 		}
 	}
-	_, hasState := s.Homes[function]
+	_, hasState := s.Primaries[function]
 	for _, id := range excluded {
 		if hasState && s.Missing[id] != "" {
 			warnings = append(warnings, fmt.Sprintf("the excluded node %s did not answer, and keeps any data of %s until it is back: start it; "+

@@ -18,7 +18,7 @@ func TestNewHardRuleNamesDataOnExcludedNodes(t *testing.T) {
 		Buckets:   []kv.Kept{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: kv.KeptCopy}},
 		Databases: []kv.Kept{aside("wdc-1", 0)},
 		Objects:   []kv.Kept{aside("wdc-1", 2)},
-		Homes:     map[string]admin.StateHome{"shop": {}},
+		Primaries: map[string]admin.StatePrimary{"shop": {}},
 		Missing:   map[perigee.NodeID]string{"syd-1": "dead", "fra-2": "dead"},
 	}
 	excluded := excludedNodes([]placement.Verdict{

@@ -278,7 +278,7 @@ func (m *releaseModel) observe() (serving *modelRevision, s *admin.FunctionStatu
 	if r := s.Rollout; r != nil && r.Stage != placement.StageStopped {
 		// A bad revision that skipped the canary on most nodes stays live there, even if it fails on the others.
 		if serving = known(s.Live); len(r.Failed) == 0 || serving.kind == goodRevision {
-			return nil, s, fmt.Errorf("the rollout is undecided: %s: %+v", r.Text(), s.Holders)
+			return nil, s, fmt.Errorf("the rollout is undecided: %s: %+v", r.Text(), s.Replicas)
 		}
 	}
 	if split := s.SplitStatus; split != nil && split.State != placement.SplitRolledBack {

@@ -264,11 +264,11 @@ func TestRemovalWaitsForCodeThatAnotherNodeIsGoingToCopy(t *testing.T) {
 	var functions []admin.FunctionStatus
 	for _, name := range []string{"copied", "pending", "pinned", "lost"} {
 		fn := admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: &perigee.Revision{ID: perigee.RevisionID(name)}}}
-		fn.Plan.Holders = []perigee.NodeID{"new", "old"}
+		fn.Plan.Replicas = []perigee.NodeID{"new", "old"}
 		functions = append(functions, fn)
 	}
 	functions[0].Kept = []*perigee.Revision{{ID: "earlier"}}
-	functions[2].Plan.Holders = []perigee.NodeID{"old"}
+	functions[2].Plan.Replicas = []perigee.NodeID{"old"}
 
 	if live, kept := codeOnlyOn("old", nodes, functions); !slices.Equal(live, []string{"pending"}) || !slices.Equal(kept, []string{"copied"}) {
 		t.Errorf("got the live revisions of %v, and the kept ones of %v", live, kept)

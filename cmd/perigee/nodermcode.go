@@ -77,7 +77,7 @@ func codeOnlyOn(id perigee.NodeID, nodes []admin.NodeStatus, functions []admin.F
 	}
 
 	for _, fn := range functions {
-		if !slices.ContainsFunc(fn.Plan.Holders, func(holder perigee.NodeID) bool { return holder != id && running[holder] }) {
+		if !slices.ContainsFunc(fn.Plan.Replicas, func(replica perigee.NodeID) bool { return replica != id && running[replica] }) {
 			continue
 		}
 		if here[fn.Live.ID] && !elsewhere[fn.Live.ID] {

@@ -150,7 +150,7 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "NAMESPACE", "NODE", "ROLE", "OBJECTS", "SIZE")
 	out.EmptyMessage = "no stored objects on the running nodes"
 	for _, k := range s.Objects {
-		if k.Role == kv.KeptHome || k.Role == kv.KeptRemoved {
+		if k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved {
 			list = append(list, k)
 			out.AddRow(k.Group(), k.Bucket, string(k.Node), formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)))
 		}

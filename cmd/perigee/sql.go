@@ -51,7 +51,7 @@ func newSQLLs(t *clusterTarget) *cobra.Command {
 			list, out := []kv.Kept{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
 			out.EmptyMessage = "no databases on the running nodes"
 			for _, k := range s.Databases {
-				if k.Role != kv.KeptHome && k.Role != kv.KeptRemoved {
+				if k.Role != kv.KeptPrimary && k.Role != kv.KeptRemoved {
 					continue
 				}
 				list = append(list, k)

@@ -66,7 +66,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
-			if len(args) == 1 && len(s.All()) == 0 && len(s.Homes) == 0 {
+			if len(args) == 1 && len(s.All()) == 0 && len(s.Primaries) == 0 {
 				if _, _, err := p.Function(cmd.Context(), args[0]); errors.Is(err, admin.ErrNotFound) {
 					fmt.Fprintln(cmd.ErrOrStderr(), err)
 					return nil
@@ -81,7 +81,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 func printState(stdout, stderr io.Writer, s admin.State) error {
 	out := display.NewTable("FUNCTION", "BUCKET", "NODE", "ROLE", "KEYS", "SIZE", "SINCE", "ID")
 	out.EmptyMessage = "no buckets yet"
-	if len(s.Homes) > 0 {
+	if len(s.Primaries) > 0 {
 		out.EmptyMessage = "no buckets on the running nodes"
 	}
 	for _, k := range s.Buckets {
@@ -171,7 +171,7 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 		case !ok || store.Deleted:
 		case store.Kind == manifest.Objects:
 			fmt.Fprintf(w, "[%s]: %s, %s, %s\n", store.Key(), display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
-		case k.Role == kv.KeptHome:
+		case k.Role == kv.KeptPrimary:
 			fmt.Fprintf(w, "[%s]: %s, primary %s\n", store.Key(), formatStoreSize(k), k.Node)
 		}
 	}
@@ -186,7 +186,7 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 func formatObjectNodes(s admin.State, total kv.Kept) string {
 	byNode, unavailable := map[perigee.NodeID]int{}, total.Keys
 	for _, k := range s.Objects {
-		if k.Bucket == total.Bucket && k.Role == kv.KeptHome && k.Keys > 0 {
+		if k.Bucket == total.Bucket && k.Role == kv.KeptPrimary && k.Keys > 0 {
 			byNode[k.Node] += k.Keys
 			unavailable -= k.Keys
 		}
@@ -198,7 +198,7 @@ func formatObjectNodes(s admin.State, total kv.Kept) string {
 	if unavailable > 0 {
 		parts = append(parts, fmt.Sprintf("%d unavailable", unavailable))
 	} else if len(s.Cells) == 0 || len(parts) == 0 {
-		return "primary " + string(primaryOf(s.Homes[total.Function]))
+		return "primary " + string(primaryOf(s.Primaries[total.Function]))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -207,7 +207,7 @@ func formatObjectNodes(s admin.State, total kv.Kept) string {
 func formatBucketRole(k kv.Kept) string {
 	role := k.Role
 	switch role {
-	case kv.KeptHome:
+	case kv.KeptPrimary:
 		role = "primary"
 	case kv.KeptCopy:
 		role = "replica"

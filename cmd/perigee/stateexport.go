@@ -179,7 +179,7 @@ func narrowToNode(buckets []kv.Kept, bucket, id string) (_ []kv.Kept, plainID st
 // selectBucket returns the entry with an ID, or the one that the function uses if id is "".
 func selectBucket(buckets []kv.Kept, primary perigee.NodeID, bucket, id string) (found kv.Kept, ok bool) {
 	for _, k := range buckets {
-		inUse := k.Node == primary && (k.Role == kv.KeptHome || k.Role == kv.KeptRemoved)
+		inUse := k.Node == primary && (k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved)
 		switch {
 		case k.Bucket != bucket || (id != "" && k.ID != id):
 		case k.Role == kv.KeptNATS: // it may coexist with the local bucket that it replaced

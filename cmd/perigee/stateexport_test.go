@@ -8,7 +8,7 @@ import (
 
 func TestSetAsideIDSelectsItsCell(t *testing.T) {
 	namespaces := []kv.Kept{
-		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: kv.KeptHome},
+		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: kv.KeptPrimary},
 		{Cell: 2, Node: "syd-1", ID: "objects:Room@x", Role: kv.KeptAside},
 	}
 	for id, want := range map[string]uint16{"": 0, "objects:Room": 0, "objects:Room@x": 2, "syd-1/objects:Room@x": 2, "fra-1/objects:Room@x": 0} {

@@ -35,7 +35,7 @@ func (t *clusterTarget) loadState(ctx context.Context, function string) (admin.S
 		return admin.State{}, err
 	}
 	s, err := p.State(ctx, function)
-	if err == nil && function != "" && len(s.Homes) == 0 && !s.Deleted {
+	if err == nil && function != "" && len(s.Primaries) == 0 && !s.Deleted {
 		_, _, err = p.Function(ctx, function)
 	}
 	return s, err

@@ -40,7 +40,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 
 			lost := cellsWithoutMajority(before, args[0])
 			// A working primary must not stand in the way of its cells.
-			if r := before.Homes[args[0]].Replication; len(lost) > 0 && r != nil && at == "" && !force {
+			if r := before.Primaries[args[0]].Replication; len(lost) > 0 && r != nil && at == "" && !force {
 				at = string(r.Primary)
 			}
 
@@ -94,8 +94,8 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 
 type promotionReport struct {
 	admin.Promotion
-	Home  *admin.StateHome `json:"home,omitempty"` // nil in a dry run
-	Cells cellPromotions   `json:"cells,omitempty"`
+	Primary *admin.StatePrimary `json:"home,omitempty"` // nil in a dry run
+	Cells   cellPromotions      `json:"cells,omitempty"`
 }
 
 const cellArgumentHelp = "In place of FUNCTION, you can name one cell of its Durable Objects, such as chat@3."

@@ -91,9 +91,9 @@ func printReplication(w io.Writer, function string, r *kv.Replication) {
 }
 
 // replicationTable lists the replicas and the guarantee of each function. It returns nil if none are known.
-func replicationTable(primaries map[string]admin.StateHome) (out *display.Table) {
+func replicationTable(primaries map[string]admin.StatePrimary) (out *display.Table) {
 	columns := []string{"FUNCTION", "PRIMARY", "REPLICAS", "GUARANTEE", "WRITE LATENCY", "FAILOVER", "READ REPLICAS"}
-	if !slices.ContainsFunc(slices.Collect(maps.Values(primaries)), func(h admin.StateHome) bool { return len(h.ReadReplicas) > 0 }) {
+	if !slices.ContainsFunc(slices.Collect(maps.Values(primaries)), func(h admin.StatePrimary) bool { return len(h.ReadReplicas) > 0 }) {
 		columns = columns[:len(columns)-1]
 	}
 
@@ -141,7 +141,7 @@ func replicationTable(primaries map[string]admin.StateHome) (out *display.Table)
 	return out
 }
 
-func listReadReplicas(h admin.StateHome) string {
+func listReadReplicas(h admin.StatePrimary) string {
 	var nodes []string
 	for _, r := range h.ReadReplicas {
 		if r.Current {
@@ -156,7 +156,7 @@ func listReadReplicas(h admin.StateHome) string {
 }
 
 // explainPrimaryChoice says who chooses the primary, and where else reads are served. h.Replication must not be nil.
-func explainPrimaryChoice(w io.Writer, function string, h admin.StateHome) {
+func explainPrimaryChoice(w io.Writer, function string, h admin.StatePrimary) {
 	switch r := h.Replication; r.Chooser {
 	case "":
 		fmt.Fprintln(w, "  The first deploy or `perigee state move` chooses the primary.")
@@ -178,7 +178,7 @@ func explainPrimaryChoice(w io.Writer, function string, h admin.StateHome) {
 }
 
 // stateProblems returns the outage and the warnings of a function's state.
-func stateProblems(h admin.StateHome) []string {
+func stateProblems(h admin.StatePrimary) []string {
 	if h.Trouble == "" {
 		return h.Warnings
 	}
@@ -187,7 +187,7 @@ func stateProblems(h admin.StateHome) []string {
 
 // primaryOf returns the primary of a function's state. Just after a failover, the replicas know it before the cluster's
 // records do.
-func primaryOf(h admin.StateHome) perigee.NodeID {
+func primaryOf(h admin.StatePrimary) perigee.NodeID {
 	if h.Replication != nil && h.Replication.Primary != "" {
 		return h.Replication.Primary
 	}
@@ -285,7 +285,7 @@ func canHandOver(r *kv.Replication, id perigee.NodeID) bool {
 }
 
 // removalObstacle explains why a function's state needs a node, and what to do first. It returns "" if the node can go.
-func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) string {
+func removalObstacle(function string, h admin.StatePrimary, id perigee.NodeID) string {
 	r := h.Replication
 	if r == nil { // no running node has a copy
 		switch {

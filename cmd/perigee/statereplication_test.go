@@ -37,7 +37,7 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"only copy":           {group("a", voter("a", true)), "a"},
 		"no running copy":     {nil, "a"},
 	} {
-		h := admin.StateHome{Home: perigee.Home{Node: "a", Standby: "b"}, Replication: c.replication}
+		h := admin.StatePrimary{Primary: perigee.Primary{Node: "a", Standby: "b"}, Replication: c.replication}
 		for _, id := range []perigee.NodeID{"a", "b", "c", "d"} {
 			if why := removalObstacle("shop", h, id); (why != "") != strings.Contains(c.needed, string(id)) {
 				t.Errorf("%s: remove %s: %q", name, id, why)
@@ -61,14 +61,14 @@ func (list stateOverTime) RoundTrip(*http.Request) (*http.Response, error) {
 // The replicas of an empty cell are deleted as their nodes hear that it has retired. A node that has not heard yet
 // lists them as lost.
 func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
-	lost := admin.StateHome{Trouble: "it has lost its majority", Replication: &kv.Replication{Replicas: []kv.Replica{
+	lost := admin.StatePrimary{Trouble: "it has lost its majority", Replication: &kv.Replication{Replicas: []kv.Replica{
 		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
 	}}}
-	onlyStandby := admin.StateHome{Replication: &kv.Replication{Replicas: []kv.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
-	noCopy := admin.StateHome{Home: perigee.Home{Node: "a"}}
-	noReport := admin.StateHome{Home: perigee.Home{Node: "b"}, Trouble: "no copy is known"}
-	cell := func(h admin.StateHome) admin.State {
-		return admin.State{Cells: map[string]admin.StateCell{"chat@3": {StateHome: h}}}
+	onlyStandby := admin.StatePrimary{Replication: &kv.Replication{Replicas: []kv.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
+	noCopy := admin.StatePrimary{Primary: perigee.Primary{Node: "a"}}
+	noReport := admin.StatePrimary{Primary: perigee.Primary{Node: "b"}, Trouble: "no copy is known"}
+	cell := func(h admin.StatePrimary) admin.State {
+		return admin.State{Cells: map[string]admin.StateCell{"chat@3": {StatePrimary: h}}}
 	}
 
 	for name, c := range map[string]struct {
@@ -80,7 +80,7 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 		"retired, no replica is left":            {first: cell(noCopy)},
 		"lost":                                   {first: cell(lost), later: cell(lost), refused: true},
 		"lost, and the last copy stops replying": {first: cell(lost), later: cell(noReport), refused: true},
-		"a function is refused at once":          {first: admin.State{Homes: map[string]admin.StateHome{"chat": lost}}, refused: true},
+		"a function is refused at once":          {first: admin.State{Primaries: map[string]admin.StatePrimary{"chat": lost}}, refused: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
@@ -104,7 +104,7 @@ type removedShop kv.Replication
 func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 	var reply any = []admin.FunctionStatus{}
 	if req.URL.Path == "/v1/state" {
-		reply = admin.State{Homes: map[string]admin.StateHome{"shop": {Replication: (*kv.Replication)(&r)}}}
+		reply = admin.State{Primaries: map[string]admin.StatePrimary{"shop": {Replication: (*kv.Replication)(&r)}}}
 	}
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(reply)
@@ -126,7 +126,7 @@ func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
 
 // A deposed primary reports its bucket as the primary's until it notices the failover.
 func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
-	buckets := []kv.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: kv.KeptHome}, {Bucket: "carts", ID: "x", Node: "b", Role: kv.KeptHome}}
+	buckets := []kv.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: kv.KeptPrimary}, {Bucket: "carts", ID: "x", Node: "b", Role: kv.KeptPrimary}}
 	for _, id := range []string{"", "x"} {
 		if k, _ := selectBucket(buckets, "b", "carts", id); k.Node != "b" {
 			t.Errorf("id %q: exported from %q", id, k.Node)
@@ -138,7 +138,7 @@ func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 	buckets := []kv.Kept{
 		{Bucket: "carts", Node: "a", ID: "old", Role: kv.KeptAside},
 		{Bucket: "carts", Node: "b", ID: "old", Role: kv.KeptAside},
-		{Bucket: "carts", Node: "c", ID: "new", Role: kv.KeptHome},
+		{Bucket: "carts", Node: "c", ID: "new", Role: kv.KeptPrimary},
 	}
 	if _, _, err := narrowToNode(buckets, "carts", "old"); err == nil || !strings.Contains(err.Error(), "--id a/old") {
 		t.Errorf("an ambiguous ID returned %v, want a hint to name the node", err)
@@ -152,7 +152,7 @@ func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 }
 
 func TestRestingReadReplicaIsNotListedAsAFault(t *testing.T) {
-	got := listReadReplicas(admin.StateHome{ReadReplicas: []kv.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
+	got := listReadReplicas(admin.StatePrimary{ReadReplicas: []kv.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
 	if !strings.Contains(got, "a (resting)") || !strings.Contains(got, "b (not current)") {
 		t.Errorf("the list is %q", got)
 	}

@@ -19,7 +19,7 @@ func defaultUndoPath(fn *perigee.Function, kind, store string, now time.Time) (s
 }
 
 func newUndoPath(function, kind, store string, now time.Time) (string, error) {
-	home, err := configHomeDir()
+	primary, err := configHomeDir()
 	if err != nil {
 		return "", err
 	}
@@ -27,7 +27,7 @@ func newUndoPath(function, kind, store string, now time.Time) (string, error) {
 	if kind == "" {
 		extension = ".jsonl"
 	}
-	dir := filepath.Join(home, "undo")
+	dir := filepath.Join(primary, "undo")
 	return filepath.Join(dir, fmt.Sprintf("%s-%s-%s%s", function, store, now.UTC().Format("20060102T150405.000"), extension)), os.MkdirAll(dir, 0o700)
 }
 

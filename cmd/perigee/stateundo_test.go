@@ -9,10 +9,10 @@ import (
 )
 
 func TestRestrictedDataGetsNoDefaultUndoFile(t *testing.T) {
-	home := t.TempDir()
-	t.Setenv(homeEnvVar, home)
+	primary := t.TempDir()
+	t.Setenv(homeEnvVar, primary)
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
-	if path, err := defaultUndoPath(fn, "", "carts", time.Now()); !strings.HasPrefix(path, home) || err != nil {
+	if path, err := defaultUndoPath(fn, "", "carts", time.Now()); !strings.HasPrefix(path, primary) || err != nil {
 		t.Errorf("without rules: %q, %v", path, err)
 	}
 	for _, fn.Placement = range []*perigee.Policy{{Residency: []string{"eu"}}, {Pin: []string{"fra"}}, {Forbid: []string{"us"}}} {

@@ -116,11 +116,11 @@ type NodeStatus struct {
 // FunctionStatus describes a function with its planned and actual replicas.
 type FunctionStatus struct {
 	*perigee.Function
-	Heads   []perigee.Digest `json:"heads"`          // latest signed records that select the live revision; the next deploy lists them as parents
-	Past    []perigee.Digest `json:"past,omitempty"` // earlier records that selected a live revision, which the next deploy also replaces
-	Plan    placement.Plan   `json:"plan"`
-	Holders []Holder         `json:"holders"`
-	URLs    []string         `json:"urls"`
+	Heads    []perigee.Digest `json:"heads"`          // latest signed records that select the live revision; the next deploy lists them as parents
+	Past     []perigee.Digest `json:"past,omitempty"` // earlier records that selected a live revision, which the next deploy also replaces
+	Plan     placement.Plan   `json:"plan"`
+	Replicas []Replica        `json:"holders"`
+	URLs     []string         `json:"urls"`
 	// OutOfScope is set if the caller's key may not see the function's requests, logs and data.
 	OutOfScope bool `json:"out_of_scope,omitempty"`
 	// RulesChanged is set if the hard rules have changed recently. Client.Leaving then tells where they do not hold yet.
@@ -180,8 +180,8 @@ type SecretStatus struct {
 	Shared bool             `json:"shared,omitempty"` // a preview gets the value from the set for all previews; only commands set this
 }
 
-// Holder is a replica: a node that has the live revision or is planned to have it.
-type Holder struct {
+// Replica is a node that has the live revision or is planned to have it.
+type Replica struct {
 	Node    perigee.NodeID    `json:"node"`
 	Region  perigee.Region    `json:"region"`
 	Groups  []string          `json:"groups,omitempty"` // groups of regions, such as "eu", that contain Region
@@ -189,7 +189,7 @@ type Holder struct {
 	Planned bool              `json:"planned"`
 	Wanted  perigee.Warmth    `json:"wanted"` // planned state: Warm (loaded), Held (stored) or Absent
 	Warmth  perigee.Warmth    `json:"warmth"`
-	Trial   perigee.Trial     `json:"trial,omitempty"` // state of the canary run on this node; 0 = passed
+	Canary  perigee.Canary    `json:"trial,omitempty"` // state of the canary run on this node; 0 = passed
 
 	Stopped bool `json:"stopped,omitempty"` // the replica of a container function is warm, but has no running instance
 }
@@ -197,7 +197,7 @@ type Holder struct {
 // Ready reports whether at least one planned replica is alive and all live ones have reached their planned state.
 func (s *FunctionStatus) Ready() bool {
 	n := 0
-	for _, h := range s.Holders {
+	for _, h := range s.Replicas {
 		if h.Planned && h.State == perigee.NodeAlive {
 			if h.Warmth < h.Wanted {
 				return false

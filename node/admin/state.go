@@ -22,10 +22,10 @@ import (
 
 // State lists the buckets, SQL databases, blob stores and Durable Object namespaces on all nodes.
 type State struct {
-	Buckets []kv.Kept                 `json:"buckets"`
-	Homes   map[string]StateHome      `json:"homes"`          // by function
-	Missing map[perigee.NodeID]string `json:"missing"`        // errors of the nodes that did not respond
-	NATS    string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
+	Buckets   []kv.Kept                 `json:"buckets"`
+	Primaries map[string]StatePrimary   `json:"homes"`          // by function
+	Missing   map[perigee.NodeID]string `json:"missing"`        // errors of the nodes that did not respond
+	NATS      string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
 
 	Databases []kv.Kept `json:"databases,omitempty"`
 	Blobs     []kv.Kept `json:"blobs,omitempty"`   // blob stores
@@ -39,7 +39,7 @@ type State struct {
 
 // StateCell describes a further Raft group of a function, which stores only Durable Objects.
 type StateCell struct {
-	StateHome
+	StatePrimary
 	Function     string         `json:"function"`
 	Cell         uint16         `json:"cell"`
 	Anchor       perigee.NodeID `json:"anchor"` // the node that leads the cell whenever it can
@@ -47,12 +47,12 @@ type StateCell struct {
 	Directory    bool           `json:"directory,omitempty"` // the cell records where the named objects of its jurisdiction are
 }
 
-// Groups returns Homes together with Cells.
-func (s State) Groups() map[string]StateHome {
-	all := map[string]StateHome{}
-	maps.Copy(all, s.Homes)
+// Groups returns Primaries together with Cells.
+func (s State) Groups() map[string]StatePrimary {
+	all := map[string]StatePrimary{}
+	maps.Copy(all, s.Primaries)
 	for name, c := range s.Cells {
-		all[name] = c.StateHome
+		all[name] = c.StatePrimary
 	}
 	return all
 }
@@ -60,9 +60,9 @@ func (s State) Groups() map[string]StateHome {
 // All returns the buckets, then the databases, then the blob stores, then the namespaces.
 func (s State) All() []kv.Kept { return slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) }
 
-// StateHome describes the primary and the other replicas of a function's state.
-type StateHome struct {
-	perigee.Home
+// StatePrimary describes the primary and the other replicas of a function's state.
+type StatePrimary struct {
+	perigee.Primary
 	Trouble  string   `json:"trouble,omitempty"`  // why the buckets are unavailable; "" if no problem is known
 	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
 	// Replication is nil if no running node has a copy.
@@ -110,7 +110,7 @@ func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee
 	fn, _, err := c.Function(ctx, function)
 	if errors.Is(err, ErrNotFound) { // the buckets of a removed function stay on their primary for a while
 		s, err := c.State(ctx, function)
-		if h, ok := s.Homes[function]; ok {
+		if h, ok := s.Primaries[function]; ok {
 			ids = slices.DeleteFunc([]perigee.NodeID{h.Node, h.Standby}, func(id perigee.NodeID) bool { return id == "" })
 		}
 		for _, cell := range s.Cells {

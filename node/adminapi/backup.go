@@ -106,7 +106,7 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, o BackupOptions) er
 func (api *Backups) backupState(ctx context.Context, b *backupfile.Writer, allowStale bool) error {
 	var stale []backupfile.StaleState
 	for _, fn := range api.View().Desired.ByName() {
-		if len(api.View().Desired.Homes[fn.Name]) == 0 {
+		if len(api.View().Desired.Primaries[fn.Name]) == 0 {
 			continue
 		}
 		dumped, err := api.State.DumpAll(ctx, fn.Name, allowStale, b.State)
@@ -181,7 +181,7 @@ func (api *Backups) FailedRolloutFallbacks() (list []backupfile.Fallback) {
 		if r == nil || r.Before == "" {
 			continue
 		}
-		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || (canary != nil && canary.Trials[r.Live] == perigee.Trying) {
+		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || (canary != nil && canary.Canaries[r.Live] == perigee.Trying) {
 			list = append(list, backupfile.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: r.Before})
 		}
 	}

@@ -53,7 +53,7 @@ func (api *Schedules) listSchedules(ctx context.Context, fn *perigee.Function) [
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
-	if h, err := kv.Home(api.View(), fn.Name); err == nil && h.Node != api.ID() {
+	if h, err := kv.Primary(api.View(), fn.Name); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		var list []cron.Status

@@ -141,13 +141,13 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 
 // withCellLeaders marks the verdicts of the nodes that lead a function's further cells.
 func withCellLeaders(v *perigee.View, function string, plan placement.Plan) placement.Plan {
-	primaryClaims := v.Desired.Homes[function]
+	primaryClaims := v.Desired.Primaries[function]
 	if len(primaryClaims) == 0 || primaryClaims[0].Cells == nil {
 		return plan
 	}
 	leaders := map[perigee.NodeID]bool{}
 	for _, cell := range primaryClaims[0].Cells.Ready() {
-		if claims := v.Desired.CellHomes[perigee.CellKey{Function: function, Cell: cell.Number}]; len(claims) > 0 {
+		if claims := v.Desired.CellPrimaries[perigee.CellKey{Function: function, Cell: cell.Number}]; len(claims) > 0 {
 			leaders[claims[0].Node] = true
 		}
 	}
@@ -164,7 +164,7 @@ func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan
 		Function:     fn,
 		Heads:        api.Gossip.Heads(fn.Name),
 		Past:         api.Gossip.Past(fn.Name),
-		Holders:      []admin.Holder{},
+		Replicas:     []admin.Replica{},
 		OutOfScope:   !inScope,
 		Plan:         withCellLeaders(v, fn.Name, plan),
 		Rollout:      api.Rollouts.Of(v, fn),
@@ -179,19 +179,19 @@ func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan
 		s.Plan.Verdicts[i].InAdvance = api.Plans.LoadedInAdvance(v, fn, verdict.Region) == verdict.Node
 	}
 	for _, p := range v.Observed.ByID() {
-		h := admin.Holder{
+		h := admin.Replica{
 			Node:    p.ID,
 			Region:  p.Region,
 			Groups:  v.Desired.Regions.Groups(p.Region),
 			State:   p.State,
 			Warmth:  p.Revisions[fn.Live.ID],
 			Wanted:  worker.Wanted(plan, p.ID),
-			Trial:   p.Trials[fn.Live.ID],
+			Canary:  p.Canaries[fn.Live.ID],
 			Stopped: p.Stopped[fn.Live.ID] > 0,
 		}
 		h.Planned = h.Wanted > perigee.Absent
 		if h.Planned || h.Warmth > perigee.Absent {
-			s.Holders = append(s.Holders, h)
+			s.Replicas = append(s.Replicas, h)
 		}
 	}
 	for _, r := range fn.Routes(v.Desired.Domain) {

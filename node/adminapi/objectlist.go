@@ -63,7 +63,7 @@ func (api *Objects) listCells(o objectRequest) (any, error) {
 
 func (api *Objects) siteOf(key group.Key) admin.ObjectSite {
 	v, site := api.View(), admin.ObjectSite{Cell: key.Cell, Jurisdiction: key.Jurisdiction().String()}
-	if h := key.LatestHome(v); h != nil {
+	if h := key.LatestPrimary(v); h != nil {
 		site.Node = h.Node
 	}
 	if p := v.Observed.Nodes[site.Node]; p != nil {

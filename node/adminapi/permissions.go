@@ -64,7 +64,7 @@ func socketOnly(refusal error) permission {
 // checkDatabaseAccess returns an error unless the contents of a request's database may pass through this node.
 func (m *Member) checkDatabaseAccess(r *http.Request) error {
 	v, function := m.View(), r.PathValue("function")
-	if h, _ := kv.Home(v, function); h == nil && v.Desired.Functions[function] == nil {
+	if h, _ := kv.Primary(v, function); h == nil && v.Desired.Functions[function] == nil {
 		return group.Errorf(http.StatusNotFound, "no such function: %.80s: `perigee ls` lists all functions", function)
 	}
 	return kv.Allows(v, function, m.Claims())

@@ -58,7 +58,7 @@ func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list [
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}
-	if h, err := kv.Home(api.View(), fn.Name); err == nil && h.Node != api.ID() {
+	if h, err := kv.Primary(api.View(), fn.Name); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
@@ -72,7 +72,7 @@ func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list [
 // triggers may still wait.
 func (api *Queues) isStatePrimaryAlive(function string) bool {
 	v := api.View()
-	h, err := kv.Home(v, function)
+	h, err := kv.Primary(v, function)
 	return err == nil && v.Observed.Nodes[h.Node] != nil && v.Observed.Nodes[h.Node].State == perigee.NodeAlive
 }
 
@@ -98,7 +98,7 @@ func (api *Queues) serveQueue(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	h, err := kv.Home(api.View(), function)
+	h, err := kv.Primary(api.View(), function)
 	if err != nil {
 		WriteError(w, http.StatusServiceUnavailable, err)
 		return

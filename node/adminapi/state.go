@@ -41,10 +41,10 @@ type State struct {
 func (api *State) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
 	out := admin.State{
-		Buckets: []kv.Kept{},
-		Homes:   map[string]admin.StateHome{},
-		Cells:   map[string]admin.StateCell{},
-		Missing: map[perigee.NodeID]string{},
+		Buckets:   []kv.Kept{},
+		Primaries: map[string]admin.StatePrimary{},
+		Cells:     map[string]admin.StateCell{},
+		Missing:   map[perigee.NodeID]string{},
 	}
 	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
 	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
@@ -105,18 +105,18 @@ func (api *State) serveState(r *http.Request) (any, error) {
 
 func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
 	name := key.String()
-	h := survey.Home(name)
+	h := survey.Primary(name)
 	for _, p := range slices.Concat(survey.ForkProblems(name), survey.FullProblems(name)) {
 		h.Warnings = append(h.Warnings, p.Message)
 	}
 	if key.Cell == 0 {
 		h.RetiredCells = group.RetiredCells(survey.View, name)
-		out.Homes[name] = h
+		out.Primaries[name] = h
 		return
 	}
 	cell, _ := group.FindCell(survey.View, key)
 	out.Cells[name] = admin.StateCell{
-		StateHome:    h,
+		StatePrimary: h,
 		Function:     key.Function,
 		Cell:         key.Cell,
 		Anchor:       cell.Anchor,
@@ -181,10 +181,10 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-// statePrimary is like kv.Home, but its error distinguishes an unknown function from a function without state.
-func (api *State) statePrimary(function string) (*perigee.Home, error) {
+// statePrimary is like kv.Primary, but its error distinguishes an unknown function from a function without state.
+func (api *State) statePrimary(function string) (*perigee.Primary, error) {
 	v := api.View()
-	h, err := kv.Home(v, function)
+	h, err := kv.Primary(v, function)
 	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !kv.AwaitsRestore(v, function) {
 		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
 	}

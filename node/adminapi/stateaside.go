@@ -45,9 +45,9 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 }
 
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.
-func (api *State) awaitNewPrimary(ctx context.Context, function string, before *perigee.Home) {
+func (api *State) awaitNewPrimary(ctx context.Context, function string, before *perigee.Primary) {
 	peercall.Await(ctx, api.Gossip, primaryRecordWait, func() bool {
-		h, _ := kv.Home(api.View(), function)
+		h, _ := kv.Primary(api.View(), function)
 		return h != nil && h.Number > before.Number
 	})
 }

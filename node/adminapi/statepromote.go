@@ -29,7 +29,7 @@ func (api *State) serveStatePromote(r *http.Request) (any, error) {
 
 func (api *State) promoteState(ctx context.Context, function string, at perigee.NodeID, force, dryRun bool) (admin.Promotion, error) {
 	survey := api.Reports.Survey(ctx, function)
-	primary := survey.Home(function)
+	primary := survey.Primary(function)
 	at, needed, err := survey.ChoosePromotion(function, primary, at, force)
 	if err != nil {
 		return admin.Promotion{}, fmt.Errorf("promote the state of %s: %w", function, err)
@@ -63,7 +63,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 	case errReport == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
 		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: after.Leader}, nil
 	}
-	api.awaitNewPrimary(ctx, function, &primary.Home)
+	api.awaitNewPrimary(ctx, function, &primary.Primary)
 	if result.Outcome == admin.PromotionSalvaged {
 		result.Lost = strings.Join(describeLosses(function, report.Replica(function).Losses), "\n")
 	}

@@ -40,7 +40,7 @@ func TestGroupLagsIfItsPrimaryIsSilentButNotIfItIsIdle(t *testing.T) {
 		time.Sleep(Heartbeat)
 		f.writeRecords("fra-1")
 		uploads := must(Open(t.Context(), f.bucket, Options{Key: f.Operator})).Cluster.Uploads
-		for primary, want := range map[*perigee.Home]bool{
+		for primary, want := range map[*perigee.Primary]bool{
 			{Node: "fra-1", Since: began}:      false,
 			{Node: "wdc-1", Since: began}:      false,
 			{Node: "syd-1", Since: began}:      true,

@@ -34,7 +34,7 @@ func (u *Uploads) noteRecord(written, newest time.Time) {
 }
 
 // Lag reports whether the uploads of a group were failing.
-func (u *Uploads) Lag(group string, primary *perigee.Home) (Lag, bool) {
+func (u *Uploads) Lag(group string, primary *perigee.Primary) (Lag, bool) {
 	if lag, ok := u.behind[primary.Node][group]; ok {
 		return lag, true
 	}

@@ -77,7 +77,7 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 	m := &p.next.Live.Manifest
 
 	// A shared store's owner must consent and allow the planned replicas. A new store must not reuse another store's ID.
-	if err := group.CheckDeployedStores(p.view, m, p.plan.Holders); err != nil {
+	if err := group.CheckDeployedStores(p.view, m, p.plan.Replicas); err != nil {
 		return err
 	}
 
@@ -124,7 +124,7 @@ func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) e
 	if names := v.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
 		return fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(names, ", "), fn.Name, names[0])
 	}
-	if len(plan.Holders) == 0 {
+	if len(plan.Replicas) == 0 {
 		return errUnsatisfied(plan)
 	}
 	return checkPrimaryServesAllCallers(v, fn)

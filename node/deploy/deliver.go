@@ -148,7 +148,7 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 		ctx, cancel = context.WithTimeout(ctx, largeCopyWait)
 		defer cancel()
 	}
-	for _, id := range d.replicator.Nearest(plan.Holders) {
+	for _, id := range d.replicator.Nearest(plan.Replicas) {
 		if id == first || id == d.self {
 			continue
 		}
@@ -174,12 +174,12 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 
 // awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
 // learn it too.
-func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, holder perigee.NodeID, to perigee.Warmth) {
+func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, replica perigee.NodeID, to perigee.Warmth) {
 	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
-		p := d.gossip.View().Observed.Nodes[holder]
+		p := d.gossip.View().Observed.Nodes[replica]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})
-	if !d.disposable || holder != d.self {
+	if !d.disposable || replica != d.self {
 		backoff.Sleep(ctx, worker.HeadStart)
 	}
 }

@@ -12,9 +12,9 @@ import (
 // the jurisdictions with the manifest's residency, but an override or a later change of a store's owner can differ from that.
 func checkJurisdictions(d *perigee.Desired, next *perigee.Function) error {
 	for _, j := range next.Live.Manifest.Jurisdictions {
-		for _, holder := range []*perigee.Function{next, d.Functions[j.Owner]} {
-			if holder != nil && !manifest.ResidesIn(holder.Policy(), j.Group, d.Regions) {
-				return errLeavesJurisdiction(j, next.Name, holder)
+		for _, replica := range []*perigee.Function{next, d.Functions[j.Owner]} {
+			if replica != nil && !manifest.ResidesIn(replica.Policy(), j.Group, d.Regions) {
+				return errLeavesJurisdiction(j, next.Name, replica)
 			}
 		}
 	}
@@ -31,11 +31,11 @@ func checkJurisdictions(d *perigee.Desired, next *perigee.Function) error {
 	return nil
 }
 
-// errLeavesJurisdiction says that the placement of holder does not keep a binding of the function user in its jurisdiction.
-func errLeavesJurisdiction(j perigee.StoreJurisdiction, user string, holder *perigee.Function) error {
-	rule := "placement.residency of " + holder.Name
-	if holder.Placement != nil {
-		rule = fmt.Sprintf("the residency from `perigee placement set %s`", holder.Name)
+// errLeavesJurisdiction says that the placement of replica does not keep a binding of the function user in its jurisdiction.
+func errLeavesJurisdiction(j perigee.StoreJurisdiction, user string, replica *perigee.Function) error {
+	rule := "placement.residency of " + replica.Name
+	if replica.Placement != nil {
+		rule = fmt.Sprintf("the residency from `perigee placement set %s`", replica.Name)
 	}
 	return fmt.Errorf("the binding %s of %s has a jurisdiction, so its data must stay in %s: keep %s within %[3]s, or first deploy %[2]s without the jurisdiction",
 		j.Binding, user, j.Group, rule)

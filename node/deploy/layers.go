@@ -203,7 +203,7 @@ func (d *Deployer) sendStoredLayers(ctx context.Context, limit *timeLimit, fn *p
 
 // checkSplitCanRun rejects a candidate that a replica of the live revision cannot run, because both share one plan.
 func checkSplitCanRun(v *perigee.View, live *perigee.Function, candidate *perigee.Manifest) error {
-	for _, id := range placement.NewPlanner(v).Plan(live).Holders {
+	for _, id := range placement.NewPlanner(v).Plan(live).Replicas {
 		if why, ok := placement.CanRun(candidate, v.Observed.Nodes[id]); !ok {
 			return fmt.Errorf("both revisions of a split run on %s, but %s: deploy it without --split", id, why)
 		}

@@ -78,7 +78,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 // mostReadyReplica returns the warmest planned replica that has the bundle, or "" if there is none.
 func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
 	nodes, bestState := d.gossip.View().Observed.Nodes, perigee.Absent
-	for _, id := range plan.Holders {
+	for _, id := range plan.Replicas {
 		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > bestState {
 			best, bestState = id, p.Revisions[fn.Live.ID]
 		}
@@ -107,15 +107,15 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, limit *timeLimit, fn *p
 
 // forwardPlacement forwards a placement change to the nearest node that has the bundle.
 func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
-	holders := d.replicator.Holders(fn.Live.ID)
-	if len(holders) == 0 {
+	replicas := d.replicator.Replicas(fn.Live.ID)
+	if len(replicas) == 0 {
 		return out, errors.New("no running node has the function's bundle: deploy it again from its sources")
 	}
 	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	answer, err := peercall.Post(ctx, d.controlTransport(holders[0]), "/placement", pointer)
+	answer, err := peercall.Post(ctx, d.controlTransport(replicas[0]), "/placement", pointer)
 	if err != nil {
-		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", holders[0], err)
+		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", replicas[0], err)
 	}
 	return out, json.Unmarshal(answer, &out)
 }

@@ -43,7 +43,7 @@ func TestCanaryRunsWhereObjectsAreInUse(t *testing.T) {
 	m := perigee.Manifest{Name: "chat", Objects: map[string]perigee.ObjectClass{"Room": {}}}
 	view := viewtest.New(m)
 	view.AddNodes(feature.Level, "fra", "syd")
-	view.Claim("chat", &perigee.Home{Node: "fra", Number: 1 << 44})
+	view.Claim("chat", &perigee.Primary{Node: "fra", Number: 1 << 44})
 	view.AddCell("chat", perigee.Cell{Number: 1, Anchor: "syd"})
 	next := &perigee.Function{Name: "chat", Live: &perigee.Revision{ID: "next", Manifest: m}}
 	for _, id := range []perigee.NodeID{"syd", "fra"} {

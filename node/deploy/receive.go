@@ -144,7 +144,7 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	defer cancel()
 	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
 	var obstacle error
-	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 {
+	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 {
 		obstacle = d.checkPlacementAllowsState(v, fn.Name)
 	}
 	switch {

@@ -35,7 +35,7 @@ func (d *Deployer) findRecipient(ctx context.Context, fn *perigee.Function, plan
 	deadline := time.Now().Add(replanTimeout)
 	for {
 		var failures error
-		for _, node := range d.uploadOrder(fn, plan.Holders) {
+		for _, node := range d.uploadOrder(fn, plan.Replicas) {
 			err := offer(node)
 			if ctx.Err() != nil {
 				return recipient{}, context.Cause(ctx)

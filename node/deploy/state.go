@@ -18,12 +18,12 @@ import (
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.
 func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, primary perigee.NodeID) error {
-	if !d.state.NeedsHome(&fn.Live.Manifest) {
+	if !d.state.NeedsPrimary(&fn.Live.Manifest) {
 		return nil
 	}
 
 	d.state.Groups().KeepForDeploy(ctx, fn.Name)
-	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 || kv.AwaitsRestore(v, fn.Name) {
+	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 || kv.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if primary == d.self {
@@ -32,7 +32,7 @@ func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function,
 	if _, err := peercall.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
-	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Homes[fn.Name]) > 0 })
+	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Primaries[fn.Name]) > 0 })
 	return nil
 }
 
@@ -55,7 +55,7 @@ func (d *Deployer) checkPlacementAllowsState(v *perigee.View, function string) e
 		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
 			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)
 	}
-	if h, _ := kv.Home(v, function); h != nil && kv.Allows(v, function, d.selfClaims) != nil {
+	if h, _ := kv.Primary(v, function); h != nil && kv.Allows(v, function, d.selfClaims) != nil {
 		return fmt.Errorf("the data of an earlier deploy of %s is on %s: deploy with a placement that allows that node, "+
 			"then move the function with `perigee placement set %[1]s`", function, h.Node)
 	}
@@ -69,13 +69,13 @@ func startsWithDatabase(m *perigee.Manifest) bool {
 }
 
 // probeLackedState reports whether the probe of a new function failed because prepareStateForProbe did not create its
-// state. The guest's exception then quotes the error of kv.Home. The binding of a Workflow keeps trying instead, so that the
+// state. The guest's exception then quotes the error of kv.Primary. The binding of a Workflow keeps trying instead, so that the
 // probe has no response and an empty summary.
 func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string) bool {
 	if v.Desired.Functions[fn.Name] != nil || fn.Live.Manifest.Health != "" {
 		return false
 	}
-	h, err := kv.Home(v, fn.Name)
+	h, err := kv.Primary(v, fn.Name)
 	if h != nil || err == nil {
 		return false
 	}
@@ -85,7 +85,7 @@ func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string
 // uploadOrder returns the nodes to which a new revision is offered: this node if it is suitable, and then the nearest.
 func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v, ids := d.gossip.View(), d.nodesForFirstUpload(fn, planned)
-	if fn.Live.Manifest.RunsAtPrimary() && len(v.Desired.Homes[fn.Name]) == 0 {
+	if fn.Live.Manifest.RunsAtPrimary() && len(v.Desired.Primaries[fn.Name]) == 0 {
 		ids = nodesForNewPrimary(v, fn, ids)
 	}
 	ids = d.replicator.Nearest(ids)
@@ -97,7 +97,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	}
 	// The clients of a planned replica that deploys are probably nearby. Their writes cross the same distance wherever the
 	// majority is, but a distant primary would also slow down their reads.
-	if fn.Live.Manifest.KeepsState() && len(v.Desired.Homes[fn.Name]) == 0 {
+	if fn.Live.Manifest.KeepsState() && len(v.Desired.Primaries[fn.Name]) == 0 {
 		staysHere := slices.Contains(ids, d.self) && slices.Contains(planned, d.self)
 		ids = orderForNewPrimary(v, fn, ids, d.selfClaims.Region, staysHere)
 	}
@@ -108,7 +108,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	}
 	if manifest.HasOneInstance(fn) && manifest.IsServer(&fn.Live.Manifest) { // the probe starts the instance
 		first := placement.InstanceNode(fn, v, nil)
-		primary, _ := kv.Home(v, fn.Name)
+		primary, _ := kv.Primary(v, fn.Name)
 		if slices.Contains(ids, first) || (primary != nil && primary.Node == first) {
 			ids = withFirst(ids, first)
 		}
@@ -197,7 +197,7 @@ func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
 	alreadyLive := live != nil && live.Live.ID == fn.Live.ID
-	primary, err := kv.Home(v, fn.Name)
+	primary, err := kv.Primary(v, fn.Name)
 	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || alreadyLive {
 		return ""
 	}
@@ -236,7 +236,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
 		return ids
 	}
-	if h, _ := kv.Home(v, fn.Name); h != nil && !unsuitable(h.Node) {
+	if h, _ := kv.Primary(v, fn.Name); h != nil && !unsuitable(h.Node) {
 		return []perigee.NodeID{h.Node}
 	}
 	return planned

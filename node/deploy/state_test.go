@@ -11,7 +11,7 @@ import (
 func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.T) {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
 	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}}
-	_, err := kv.Home(v, fn.Name)
+	_, err := kv.Primary(v, fn.Name)
 	summary := "GET /: uncaught exception: Error: KV GET failed: 503 " + err.Error()
 	if !probeLackedState(v, fn, summary) {
 		t.Error("a new function is blamed for buckets that do not exist yet")

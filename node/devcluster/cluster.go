@@ -266,7 +266,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		Disposable:     f.cfg.Disposable,
 		Simulated:      f.cfg.Simulated,
 		DrainTimeout:   drainTimeout,
-		Trial:          f.cfg.CanaryDuration,
+		CanaryTime:     f.cfg.CanaryDuration,
 		Receipt:        f.cfg.Receipt,
 		ServerTiming:   f.cfg.Receipt == "full",
 		OutboundAllow:  f.cfg.OutboundAllow,

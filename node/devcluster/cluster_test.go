@@ -60,7 +60,7 @@ func deploy(t *testing.T, f *devcluster.Cluster, m *perigee.Manifest, archive *b
 				return err
 			}
 			if s.Live.ID != d.Revision || !s.Ready() {
-				return fmt.Errorf("%s sees %+v", member.ID(), s.Holders)
+				return fmt.Errorf("%s sees %+v", member.ID(), s.Replicas)
 			}
 		}
 		return nil
@@ -180,15 +180,15 @@ func TestTenNodesRunInOneProcess(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		var holders []perigee.NodeID
+		var replicas []perigee.NodeID
 		for _, v := range s.Plan.Verdicts {
-			isWarm := slices.ContainsFunc(s.Holders, func(h admin.Holder) bool { return h.Node == v.Node && h.Warmth == perigee.Warm })
+			isWarm := slices.ContainsFunc(s.Replicas, func(h admin.Replica) bool { return h.Node == v.Node && h.Warmth == perigee.Warm })
 			if isWarm && !v.InAdvance {
-				holders = append(holders, v.Node)
+				replicas = append(replicas, v.Node)
 			}
 		}
-		if len(holders) != 2 {
-			return fmt.Errorf("%v are warm", holders)
+		if len(replicas) != 2 {
+			return fmt.Errorf("%v are warm", replicas)
 		}
 		return nil
 	})

@@ -41,7 +41,7 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	primary, other := f.Members()[0].ID(), f.Members()[1].ID()
-	if s, err := f.Operator().State(t.Context(), "hello"); err != nil || s.Homes["hello"].Node == other {
+	if s, err := f.Operator().State(t.Context(), "hello"); err != nil || s.Primaries["hello"].Node == other {
 		primary, other = other, primary
 	}
 	if err := f.Operator().MoveState(t.Context(), "hello", other); err != nil {

@@ -25,11 +25,11 @@ func TestWarmReplicaKeepsARestingCopyWhileItsFunctionReadsLocally(t *testing.T) 
 		m.State = map[string]perigee.Bucket{"cart": {}}
 		deploy(t, f, m, archive)
 	}
-	awaitHome := func(what string, holds func(admin.StateHome) bool) (h admin.StateHome) {
+	awaitPrimary := func(what string, holds func(admin.StatePrimary) bool) (h admin.StatePrimary) {
 		t.Helper()
 		eventually(t, 2*time.Minute, what, func() error {
 			s, err := f.Operator().State(t.Context(), "hello")
-			h = s.Homes["hello"]
+			h = s.Primaries["hello"]
 			isSettled := h.Replication != nil && !h.Replication.Changing && len(h.Replication.Replicas) == 3
 			if err == nil && (!isSettled || !holds(h)) {
 				err = fmt.Errorf("the state is %+v", h)
@@ -38,24 +38,24 @@ func TestWarmReplicaKeepsARestingCopyWhileItsFunctionReadsLocally(t *testing.T) 
 		})
 		return h
 	}
-	rests := func(h admin.StateHome) bool { return len(h.ReadReplicas) == 1 && h.ReadReplicas[0].Resting }
-	hasNone := func(h admin.StateHome) bool { return len(h.ReadReplicas) == 0 }
+	rests := func(h admin.StatePrimary) bool { return len(h.ReadReplicas) == 1 && h.ReadReplicas[0].Resting }
+	hasNone := func(h admin.StatePrimary) bool { return len(h.ReadReplicas) == 0 }
 	member := func(id perigee.NodeID) *devcluster.Member {
 		return f.Members()[slices.IndexFunc(f.Members(), func(m *devcluster.Member) bool { return m.ID() == id })]
 	}
 
 	redeploy("local", everywhere)
-	awaitHome("a copy before the first request", rests)
+	awaitPrimary("a copy before the first request", rests)
 	redeploy("", everywhere)
-	awaitHome("no copy without local reads", hasNone)
+	awaitPrimary("no copy without local reads", hasNone)
 
 	redeploy("local", everywhere)
-	h := awaitHome("a copy with local reads", rests)
+	h := awaitPrimary("a copy with local reads", rests)
 	redeploy("local", perigee.Policy{Warm: map[string]int{string(member(h.Node).Region()): 1}, Max: 1})
-	awaitHome("no copy on a node that is not warm", hasNone)
+	awaitPrimary("no copy on a node that is not warm", hasNone)
 
 	redeploy("local", everywhere)
-	h = awaitHome("a copy on a warm node", rests)
+	h = awaitPrimary("a copy on a warm node", rests)
 	reader := member(h.ReadReplicas[0].Node)
 	eventually(t, time.Minute, "a request on that node", func() error {
 		r, err := try(t.Context(), f, reader, "Perigee-Force-Region", string(reader.Region()))
@@ -64,5 +64,5 @@ func TestWarmReplicaKeepsARestingCopyWhileItsFunctionReadsLocally(t *testing.T) 
 		}
 		return err
 	})
-	awaitHome("the request wakes the copy", func(h admin.StateHome) bool { return len(h.ReadReplicas) == 1 && h.ReadReplicas[0].Current })
+	awaitPrimary("the request wakes the copy", func(h admin.StatePrimary) bool { return len(h.ReadReplicas) == 1 && h.ReadReplicas[0].Current })
 }

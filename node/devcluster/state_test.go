@@ -76,14 +76,14 @@ func TestBucketDataIsReplicatedOnlyWithinResidency(t *testing.T) {
 	if err := primary.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the other one is home", kept(kv.KeptHome, other))
+	await(t, "the other one is home", kept(kv.KeptPrimary, other))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("after the home stopped: %q, %v", got, err)
 	}
 	if err := f.Restart(t.Context(), primary); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "home again", kept(kv.KeptHome, primary))
+	await(t, "home again", kept(kv.KeptPrimary, primary))
 	if got, err := ask(other, "GET", ""); got != secret {
 		t.Errorf("home again: %q, %v", got, err)
 	}

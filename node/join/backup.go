@@ -206,7 +206,7 @@ func (b *Backup) listMissingContents(bundles map[perigee.Digest]bool, kept map[s
 
 		// Data is expected in the backup only if the placement rules let it be there.
 		allowed := b.MayHold(fn)
-		expectsState := fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0 // a recorded primary also implies state
+		expectsState := fn.Live.Manifest.KeepsState() || len(past.Primaries[fn.Name]) > 0 // a recorded primary also implies state
 		if allowed && expectsState && !kept[fn.Name] {
 			b.Unreached = append(b.Unreached, fn.Name)
 		}

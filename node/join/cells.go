@@ -32,7 +32,7 @@ func (b *Backup) registry(function string) *perigee.CellRegistry {
 }
 
 func (b *Backup) publishedRegistry(function string) *perigee.CellRegistry {
-	if h := group.LatestHome(b.view(), function); h != nil {
+	if h := group.LatestPrimary(b.view(), function); h != nil {
 		return h.Cells
 	}
 	return nil
@@ -136,7 +136,7 @@ func (b *Backup) checkHistory(key group.Key, id uint64) error {
 
 // Lag reports whether the uploads of a group to a continuous backup were failing. Its result is internal to Perigee.
 func (b *Backup) Lag(name string) (backup.Lag, bool) {
-	if h := group.KeyNamed(name).LatestHome(b.view()); h != nil && b.continuous {
+	if h := group.KeyNamed(name).LatestPrimary(b.view()); h != nil && b.continuous {
 		return b.uploads.Lag(name, h)
 	}
 	return backup.Lag{}, false

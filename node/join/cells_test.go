@@ -10,8 +10,8 @@ import (
 )
 
 func TestRestoreRefusesDeletedGroup(t *testing.T) {
-	marker := &perigee.Home{Number: 3 << 44, ClosedAt: 9}
-	d := &perigee.Desired{DeletedGroups: map[string][]*perigee.Home{"shop": {marker}}}
+	marker := &perigee.Primary{Number: 3 << 44, ClosedAt: 9}
+	d := &perigee.Desired{DeletedGroups: map[string][]*perigee.Primary{"shop": {marker}}}
 	deleted := group.IDOf(marker)
 
 	for name, c := range map[string]struct {

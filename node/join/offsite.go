@@ -63,7 +63,7 @@ func ReadOffsite(ctx context.Context, r *backup.Reader) (*Backup, error) {
 		}
 
 		// A group counts as restorable state only if the records name a primary for its function.
-		kept[name] = len(b.Desired().Homes[group.KeyNamed(name).Function]) > 0
+		kept[name] = len(b.Desired().Primaries[group.KeyNamed(name).Function]) > 0
 	}
 
 	for _, fn := range b.Desired().Functions {

@@ -35,7 +35,7 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 		need := admin.RestoreNeed{Function: fn.Name}
 		need.Lost, need.Node = survey.Lost(fn.Name)
 		fixedNode := need.Node != ""
-		need.State = need.Lost || len(v.Desired.Homes[fn.Name]) == 0
+		need.State = need.Lost || len(v.Desired.Primaries[fn.Name]) == 0
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			if r.BundleAvailable(v, rev) {
 				continue
@@ -57,7 +57,7 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 		if !need.State && len(need.Bundles) == 0 {
 			continue
 		}
-		for _, id := range plans.Plan(fn).Holders { // other nodes would delete the bundles of rollback targets
+		for _, id := range plans.Plan(fn).Replicas { // other nodes would delete the bundles of rollback targets
 			if p := v.Observed.Nodes[id]; p != nil && p.Routable() && !fixedNode && (need.Node == "" || id == r.Claims().ID) {
 				need.Node = id
 			}
@@ -77,7 +77,7 @@ func (r *Restores) pendingCells(survey *diagnosis.StateSurvey, function string) 
 			continue
 		}
 		// If the cell has been in service, its function was replaced since, and only the operator knows the matching backup.
-		need.Lost = len(v.Desired.CellHomes[perigee.CellKey(c.Key)]) > 0
+		need.Lost = len(v.Desired.CellPrimaries[perigee.CellKey(c.Key)]) > 0
 		need.Node = cmp.Or(need.Node, r.nodeForCell(v, c))
 		need.Cells = group.RetiredCells(v, function) // their objects have moved to the others
 		for _, other := range cells {

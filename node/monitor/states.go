@@ -38,7 +38,7 @@ func (st *States) localSurvey(v *perigee.View, function string) *diagnosis.State
 // Survey asks every running node about a function's state, or about all state if function is "".
 func (st *States) Survey(ctx context.Context, function string) *diagnosis.StateSurvey {
 	s := st.localSurvey(st.Gossip.View(), function)
-	if len(s.View.Desired.Homes)+len(s.View.Desired.DeletedGroups) == 0 { // set-aside copies outlast a deleted group
+	if len(s.View.Desired.Primaries)+len(s.View.Desired.DeletedGroups) == 0 { // set-aside copies outlast a deleted group
 		return s
 	}
 	var mu sync.Mutex // guards s

@@ -74,7 +74,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 
 	// The first object of a jurisdiction needs a function that may keep objects there. A jurisdiction whose empty cell
 	// has retired does not count as new.
-	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists { // the jurisdiction has no directory cell yet
+	if _, exists := r.directoryCell(v, objectdb.ID(t.ID)); !exists { // the jurisdiction has no directory cell yet
 		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
 		if err := manifest.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
 			return nil, err

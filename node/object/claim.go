@@ -7,11 +7,11 @@ import (
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
 
-// A call that waited for the claim of an existing object would travel to its birth cell twice. So a call with an offer and a
-// claimant only starts the claim, and goes on to the birth cell at once. That cell runs the call if the object exists. Otherwise
+// A call that waited for the claim of an existing object would travel to its directory twice. So a call with an offer and a
+// claimant only starts the claim, and goes on to the directory at once. That cell runs the call if the object exists. Otherwise
 // it redirects the call to the claimant, where it waits for the rest of the claim.
 
-// claim is a cell's attempt to get a new object from its birth cell.
+// claim is a cell's attempt to get a new object from its directory.
 type claim struct {
 	done chan struct{}
 
@@ -20,10 +20,10 @@ type claim struct {
 	err  error
 }
 
-// claimantLocked returns callHead.claimant for an offer to a cell. Without a connection to the birth cell that is nil, because
+// claimantLocked returns callHead.claimant for an offer to a cell. Without a connection to the directory that is nil, because
 // connecting takes as long as the claim, and can happen meanwhile.
-func (r *router) claimantLocked(cell, birth uint16) *uint16 {
-	l := r.linkLocked(birth)
+func (r *router) claimantLocked(cell, directory uint16) *uint16 {
+	l := r.linkLocked(directory)
 	if l.isReadyLocked() {
 		return &cell
 	}

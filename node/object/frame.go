@@ -41,7 +41,7 @@ type callHead struct {
 
 	hint  string              // the stub's locationHint, or ""
 	offer *objectdb.Placement // the cell should claim the object if it is new; may be nil
-	// claimant is the cell that claims the object while the call tries the birth cell; see claim.go. It may be nil.
+	// claimant is the cell that claims the object while the call tries the directory; see claim.go. It may be nil.
 	claimant *uint16
 
 	// These stay on the caller's node.

@@ -74,7 +74,7 @@ func (s *Service) OpenLink(function string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l := r.linkLocked(r.lastCell)
-	if home := l.key.LatestHome(s.cfg.View()); home != nil && home.Node != s.cfg.Self.ID && !l.isDownLocked() {
+	if primary := l.key.LatestPrimary(s.cfg.View()); primary != nil && primary.Node != s.cfg.Self.ID && !l.isDownLocked() {
 		l.activeAt = time.Now()
 		l.startDialLocked()
 	}
@@ -143,8 +143,8 @@ func (l *link) rerouteLocked() {
 // explain adds to the failure of a link why a route needs it.
 func (l *link) explain(rt *route, err error) error {
 	v := l.router.service.cfg.View()
-	birth, ok := l.router.birthCell(v, rt.object.id)
-	if ok && birth == l.key.Cell && group.HasCells(v, l.key.Function) {
+	directory, ok := l.router.directoryCell(v, rt.object.id)
+	if ok && directory == l.key.Cell && group.HasCells(v, l.key.Function) {
 		return fmt.Errorf("its directory %s is unreachable, and no reachable cell has the object: %w", l.key, err)
 	}
 	return err

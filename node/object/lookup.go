@@ -18,7 +18,7 @@ import (
 //  1. the successor that a redirect has named
 //  2. the cell in the cache
 //  3. the cell in which a new object should start, once; the calls offer it the object (see newobject.go)
-//  4. the birth cell, which always knows; it sends the calls to a new object back once (see claim.go)
+//  4. the directory, which always knows; it sends the calls to a new object back once (see claim.go)
 
 const (
 	// lookupPatience is how long a call waits for a move to end, or for a cell to appear. Either may include a failover.
@@ -38,7 +38,7 @@ type lookup struct {
 	claimant     *uint16             // they carry this too; may be nil
 	offered      bool
 	locating     bool // locateExisting has been started
-	hintPending  bool // the calls go to the birth cell, although their hint names another place
+	hintPending  bool // the calls go to the directory, although their hint names another place
 	cached       bool // the cache has the cell of the present link
 }
 
@@ -48,7 +48,7 @@ type pendingError struct{ error }
 // lookUpLocked gives a route a link, lets it sleep, or fails its calls.
 func (rt *route) lookUpLocked() {
 	r := rt.router
-	if rt.lookup.offer == nil || rt.lookup.hasSuccessor { // only the step from an offer to the birth cell keeps it
+	if rt.lookup.offer == nil || rt.lookup.hasSuccessor { // only the step from an offer to the directory keeps it
 		rt.lookup.claimant = nil
 	}
 	rt.lookup.offer, rt.lookup.cached = nil, false
@@ -74,20 +74,20 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 		return cell, nil
 	}
 	head := rt.queue[0].head
-	birth, ok := r.birthCell(v, id)
+	directory, ok := r.directoryCell(v, id)
 	switch {
 	case !ok:
 		return 0, r.requestDirectoryLocked(v, head)
-	case !r.mayHold(v, birth, id):
-		return 0, r.requestBirthCellLocked(v, objectid.ID(id))
-	case state.offered || r.linkLocked(birth).isDownLocked(): // no cell could accept an offer
-		return birth, nil
+	case !r.mayHold(v, directory, id):
+		return 0, r.requestOriginLocked(v, objectid.ID(id))
+	case state.offered || r.linkLocked(directory).isDownLocked(): // no cell could accept an offer
+		return directory, nil
 	}
-	cell, offer, err := r.firstCellLocked(v, head, birth)
+	cell, offer, err := r.firstCellLocked(v, head, directory)
 	state.offer, state.offered = offer, err == nil
 	state.hintPending = head.hint != "" && offer == nil
-	if offer != nil && cell != birth {
-		state.claimant = r.claimantLocked(cell, birth)
+	if offer != nil && cell != directory {
+		state.claimant = r.claimantLocked(cell, directory)
 	}
 	if err != nil && !state.locating {
 		state.locating = true
@@ -96,8 +96,8 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 	return cell, err
 }
 
-// birthCell returns the cell that knows where an object is, or false if its jurisdiction has no directory yet.
-func (r *router) birthCell(v *perigee.View, id objectdb.ID) (uint16, bool) {
+// directoryCell returns the cell that knows where an object is, or false if its jurisdiction has no directory yet.
+func (r *router) directoryCell(v *perigee.View, id objectdb.ID) (uint16, bool) {
 	cell, j := objectid.ID(id).Cell(), objectid.ID(id).Jurisdiction()
 	if cell != 0 || j == objectid.Anywhere {
 		return cell, true

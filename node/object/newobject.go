@@ -14,11 +14,11 @@ import (
 )
 
 // A caller cannot tell whether an object is new. It offers any object that it has not cached to the cell in which a new one
-// should start. That cell claims it from the birth cell, and one round trip yields either the object or its location.
+// should start. That cell claims it from the directory, and one round trip yields either the object or its location.
 
 const (
 	// newCellWait is how long after the first request for a cell new objects wait for it, and for its node to load the
-	// function. They then start in their birth cell.
+	// function. They then start in their directory.
 	// Creating a cell takes about ten round trips if its voters are near the primary, which may be across the world.
 	newCellWait = 5 * time.Second
 
@@ -49,40 +49,40 @@ func (c *cellRequest) isRecent() bool { return time.Since(c.began) < newCellWait
 var errCellPending = pendingError{errors.New("its cell is still being created: see `perigee status`")}
 
 // firstCellLocked returns the cell in which an object should start if it is new, and the offer for that cell, if it needs one.
-func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) (uint16, *objectdb.Placement, error) {
+func (r *router) firstCellLocked(v *perigee.View, head *callHead, directory uint16) (uint16, *objectdb.Placement, error) {
 	choice, ok := r.service.locality.Choose(r.ref(head.object()), head.origin, head.hint)
 	if !ok {
-		return birth, nil, nil
+		return directory, nil, nil
 	}
 	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}
 
 	// A cell makes a node load the function, so that it gets its share of later objects.
 	if unloaded := (cellSite{anchor: choice.Unloaded, jurisdiction: site.jurisdiction}); choice.Unloaded != "" {
-		if _, exists := r.cellAt(v, unloaded, birth); !exists {
+		if _, exists := r.cellAt(v, unloaded, directory); !exists {
 			r.requestCellLocked(v, unloaded, newCellRetry)
 		}
 	}
 
-	cell, exists := r.cellAt(v, site, birth)
+	cell, exists := r.cellAt(v, site, directory)
 	if !exists {
 		if request := r.requestCellLocked(v, site, newCellRetry); request.running && request.isRecent() {
 			return 0, nil, errCellPending
 		}
-		return birth, nil, nil
+		return directory, nil, nil
 	}
 
-	if choice.MayStartInDirectory && cell != birth {
+	if choice.MayStartInDirectory && cell != directory {
 		// A node that has compiled the engine before loads the function soon after it has got its cell. That is worth the
 		// rest of the wait, because a move closes the object's sockets.
 		if request := r.newCells[site]; request != nil && request.isRecent() {
 			return 0, nil, errCellPending
 		}
-		return birth, nil, nil
+		return directory, nil, nil
 	}
 
-	needsOffer := cell != birth || (choice.Fixed && len(v.Observed.Nodes) != 1)
+	needsOffer := cell != directory || (choice.Fixed && len(v.Observed.Nodes) != 1)
 	if !needsOffer {
-		return birth, nil, nil
+		return directory, nil, nil
 	}
 	return cell, &objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, nil
 }
@@ -105,10 +105,10 @@ func (rt *route) locateExisting() {
 	r.locations.put(rt.object, at.Cell)
 }
 
-// cellAt returns the cell for an object at a site. A node may have several, and then the birth cell is the cheapest.
-func (r *router) cellAt(v *perigee.View, site cellSite, birth uint16) (uint16, bool) {
-	if c, ok := group.FindCell(v, r.key(birth)); ok && c.Anchor == site.anchor {
-		return birth, true
+// cellAt returns the cell for an object at a site. A node may have several, and then the directory is the cheapest.
+func (r *router) cellAt(v *perigee.View, site cellSite, directory uint16) (uint16, bool) {
+	if c, ok := group.FindCell(v, r.key(directory)); ok && c.Anchor == site.anchor {
+		return directory, true
 	}
 	key, ok := group.CellAt(v, r.function, site.anchor, site.jurisdiction)
 	return key.Cell, ok
@@ -132,9 +132,9 @@ func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
 	return errCellPending
 }
 
-// requestBirthCellLocked is like requestDirectoryLocked for a unique ID whose cell the View lacks. The View is behind, the cell has
+// requestOriginLocked is like requestDirectoryLocked for a unique ID whose cell the View lacks. The View is behind, the cell has
 // retired, or the program has kept the ID from another environment.
-func (r *router) requestBirthCellLocked(v *perigee.View, id objectid.ID) error {
+func (r *router) requestOriginLocked(v *perigee.View, id objectid.ID) error {
 	if r.key(id.Cell()).Jurisdiction() != id.Jurisdiction() {
 		return group.Errorf(http.StatusBadRequest, "its ID names a cell outside its jurisdiction")
 	}
@@ -183,7 +183,7 @@ func (r *router) createCell(site cellSite, request *cellRequest) {
 	defer cancel()
 	var err error
 	if site.number != 0 {
-		err = s.cfg.Groups.Cells().EnsureBirthCell(ctx, r.key(site.number))
+		err = s.cfg.Groups.Cells().EnsureDirectory(ctx, r.key(site.number))
 	} else {
 		_, err = s.cfg.Groups.Cells().EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
 	}
@@ -195,10 +195,10 @@ func (r *router) createCell(site cellSite, request *cellRequest) {
 	request.running, request.ended, request.err = false, time.Now(), err
 }
 
-// cellForUniqueID returns the birth cell for an ID that is being created: the cell in which its object should start, or 0 if that
+// cellForUniqueID returns the directory for an ID that is being created: the cell in which its object should start, or 0 if that
 // does not exist. The first call then creates it for later IDs, if it would have a nearby voter.
 func (r *router) cellForUniqueID(v *perigee.View, head *callHead) uint16 {
-	directory, ok := r.birthCell(v, head.id)
+	directory, ok := r.directoryCell(v, head.id)
 	if !ok || !group.HasCells(v, r.function) {
 		return 0
 	}

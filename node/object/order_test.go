@@ -201,7 +201,7 @@ func (r *orderRun) backUp() (dumps []cellDump) {
 func (r *orderRun) restore(dumps []cellDump) {
 	for _, dump := range dumps {
 		poll.NoError(r.t, time.Minute, "the restore of "+dump.key.String(), func() error {
-			parts, n := dump.parts, r.node(group.LatestHome(r.View(), "chat").Node)
+			parts, n := dump.parts, r.node(group.LatestPrimary(r.View(), "chat").Node)
 			_, err := n.state.Replace(r.t.Context(), dump.key.String(), func() (part []byte, _ error) {
 				if len(parts) == 0 {
 					return nil, io.EOF

@@ -14,7 +14,7 @@ import (
 const (
 	// ownershipWait is how long calls wait while their cell cannot tell whether it owns their object.
 	ownershipWait = 8 * time.Second
-	// placeTimeout limits the claim of an offered object. Its calls then go to the birth cell.
+	// placeTimeout limits the claim of an offered object. Its calls then go to the directory.
 	placeTimeout = 3 * time.Second
 )
 

@@ -95,7 +95,7 @@ func roomBornIn(cell uint16) mailbox.Stub {
 	return mailbox.Stub{Class: "Room", ID: objectid.New("Room", objectid.Anywhere).InCell("Room", cell).String()}
 }
 
-// roomInCell1 returns a new unique ID whose object also starts in its birth cell.
+// roomInCell1 returns a new unique ID whose object also starts in its directory.
 func (w *retiringWorld) roomInCell1() mailbox.Stub {
 	for {
 		if stub := w.uniqueRoom("fra-1"); objectid.ID(refOf(stub).ID).Cell() == 1 {

@@ -199,7 +199,7 @@ func (s *Service) takeReport(v *perigee.View, f *function) report {
 }
 
 func primaryOf(v *perigee.View, function string) perigee.NodeID {
-	if claims := v.Desired.Homes[function]; len(claims) > 0 {
+	if claims := v.Desired.Primaries[function]; len(claims) > 0 {
 		return claims[0].Node
 	}
 	return ""

@@ -105,7 +105,7 @@ func runsAtPrimary(m perigee.Manifest, knownGoesTo, request string, signedIn boo
 		Desired: &perigee.Desired{
 			Regions:   perigee.BuiltinRegions(),
 			Functions: map[string]*perigee.Function{"shop": fn},
-			Homes:     map[string][]*perigee.Home{"shop": {{Node: fra}}},
+			Primaries: map[string][]*perigee.Primary{"shop": {{Node: fra}}},
 		},
 	}
 	for _, id := range []perigee.NodeID{fra, syd} {

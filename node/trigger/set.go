@@ -82,7 +82,7 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 	s.ServingRevision = fn.Kept[i]
 	// A rollout waits indefinitely for a canary node that died during its canary run, but triggers must not stay paused.
 	p := v.Observed.Nodes[r.Canary]
-	if stalled := p != nil && p.State == perigee.NodeDead && p.Trials[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
+	if stalled := p != nil && p.State == perigee.NodeDead && p.Canaries[r.Live] == perigee.Trying; r.Stage == placement.StageOne && !stalled {
 		s.canaryRevision = fn.Live
 	}
 	return s
@@ -142,7 +142,7 @@ func (s FunctionTriggers) DeployedSince(t Trigger) (since time.Time, added bool)
 // failedCanary reports whether a revision failed its canary run on some node.
 func (s FunctionTriggers) failedCanary(id perigee.RevisionID) bool {
 	for _, p := range s.view.Observed.Nodes {
-		if p.Trials[id] == perigee.TrialFailed {
+		if p.Canaries[id] == perigee.CanaryFailed {
 			return true
 		}
 	}

@@ -13,8 +13,8 @@ func revision(id perigee.RevisionID, on ...perigee.Trigger) *perigee.Revision {
 	return &perigee.Revision{ID: id, Manifest: perigee.Manifest{On: on}}
 }
 
-func viewWith(state perigee.NodeState, id perigee.RevisionID, canary perigee.Trial) *perigee.View {
-	p := &perigee.Peer{State: state, Row: perigee.Row{Trials: map[perigee.RevisionID]perigee.Trial{id: canary}}}
+func viewWith(state perigee.NodeState, id perigee.RevisionID, canary perigee.Canary) *perigee.View {
+	p := &perigee.Peer{State: state, Row: perigee.Row{Canaries: map[perigee.RevisionID]perigee.Canary{id: canary}}}
 	return &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"a": p}}}
 }
 
@@ -70,7 +70,7 @@ func TestTriggerIsActiveSinceDeployThatLastAddedIt(t *testing.T) {
 		for i, rev := range c.timeline {
 			fn.Timeline = append(fn.Timeline, perigee.Deployment{Revision: rev, At: time.Unix(int64(100-i), 0)})
 		}
-		since, added := ForFunction(viewWith(perigee.NodeAlive, "broken", perigee.TrialFailed), fn, nil).DeployedSince(FromManifest(&with.Manifest)[0])
+		since, added := ForFunction(viewWith(perigee.NodeAlive, "broken", perigee.CanaryFailed), fn, nil).DeployedSince(FromManifest(&with.Manifest)[0])
 		if !since.Equal(fn.Timeline[c.index].At) || added != c.added {
 			t.Errorf("%s: since %d, added %v", name, since.Unix(), added)
 		}

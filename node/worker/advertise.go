@@ -28,7 +28,7 @@ func (r *Replicator) publishStatus() {
 	}
 	canaries, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
 	r.gossip.SetRow(func(row *perigee.Row) {
-		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, canaries, splits, stopped
+		row.Revisions, row.Canaries, row.Splits, row.Stopped = warmth, canaries, splits, stopped
 	})
 }
 

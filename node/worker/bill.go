@@ -104,7 +104,7 @@ type meteredWriter struct {
 	headerWithheld  bool // it will, unless a body follows
 
 	unanswered    *atomic.Int32 // the localRevision.unanswered that counts this request; nil once it does not
-	stopHangWatch func()        // see Trials.watchForHang; may be nil
+	stopHangWatch func()        // see Canaries.watchForHang; may be nil
 }
 
 // markAnswered stops counting the request as unanswered. It may be called more than once.

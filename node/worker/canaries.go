@@ -33,13 +33,13 @@ const (
 	// maxResponseWait limits how long a canary run waits for unanswered requests. It exceeds the default of limits.timeout.
 	maxResponseWait = 35 * time.Second
 
-	DefaultTrial       = 2 * time.Second
+	DefaultCanaryTime  = 2 * time.Second
 	maxCanaryFileBytes = 4 << 10
 )
 
-// Trials tracks the canary runs of revisions on this node. Each revision has a small state file that is written before
+// Canaries tracks the canary runs of revisions on this node. Each revision has a small state file that is written before
 // its code runs, so that a node can count a crash during a canary run when it restarts.
-type Trials struct {
+type Canaries struct {
 	dir      string
 	duration time.Duration
 	log      *slog.Logger
@@ -54,9 +54,9 @@ type Trials struct {
 
 // canaryRun is the canary state of one revision. The exported fields are persisted.
 type canaryRun struct {
-	State   perigee.Trial `json:"state"`
-	Crashes int           `json:"deaths,omitempty"` // node crashes while State was Trying
-	Reason  string        `json:"reason,omitempty"` // why it failed
+	State   perigee.Canary `json:"state"`
+	Crashes int            `json:"deaths,omitempty"` // node crashes while State was Trying
+	Reason  string         `json:"reason,omitempty"` // why it failed
 
 	SplitFailedAt int64 `json:"split_failed_at,omitempty"` // when its traffic split was rolled back, in Unix seconds
 
@@ -89,9 +89,9 @@ func (tr *canaryRun) failureSummary() string {
 	return fmt.Sprintf("%d of its first %d requests failed", tr.failures, tr.requests)
 }
 
-// OpenTrials loads the canary state from disk and counts a crash for each canary run that was still running.
-func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, error) {
-	t := &Trials{dir: dir, duration: duration, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*canaryRun{}}
+// OpenCanaries loads the canary state from disk and counts a crash for each canary run that was still running.
+func OpenCanaries(dir string, duration time.Duration, log *slog.Logger) (*Canaries, error) {
+	t := &Canaries{dir: dir, duration: duration, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*canaryRun{}}
 	t.unanswered = func(perigee.RevisionID) int { return 0 }
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open canary state: %w", err)
@@ -124,7 +124,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 		tr.State = perigee.Untried
 		tr.Crashes++
 		if tr.Crashes >= maxCanaryNodeCrashes {
-			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Crashes)
+			tr.State, tr.Reason = perigee.CanaryFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Crashes)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}
 		if err := t.save(id, tr); err != nil { // not fatal: begin refuses to run a canary run that it cannot save
@@ -135,7 +135,7 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 }
 
 // register registers a revision if it is new to this node. passed reports whether it has already passed on other nodes.
-func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
+func (t *Canaries) register(id perigee.RevisionID, passed func() bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byRev[id] != nil {
@@ -143,14 +143,14 @@ func (t *Trials) register(id perigee.RevisionID, passed func() bool) error {
 	}
 	tr := &canaryRun{State: perigee.Untried}
 	if passed() {
-		tr.State = perigee.TrialNone
+		tr.State = perigee.CanaryNone
 	}
 	return t.put(id, tr)
 }
 
 // begin records that a canary run is starting. It returns an error if the revision has already failed, unless forced is set.
 // It also fails if the state cannot be saved, because a crash would then go uncounted.
-func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced bool) error {
+func (t *Canaries) begin(id perigee.RevisionID, isFirstRevision, probe, forced bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -158,12 +158,12 @@ func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced boo
 		tr = &canaryRun{State: perigee.Untried}
 	}
 	switch {
-	case tr.State == perigee.TrialNone:
+	case tr.State == perigee.CanaryNone:
 		return nil // already saved; a write would fail on a full disk
 	case forced:
-		tr.State = perigee.TrialNone
+		tr.State = perigee.CanaryNone
 		return t.put(id, tr)
-	case tr.State == perigee.TrialFailed:
+	case tr.State == perigee.CanaryFailed:
 		return fmt.Errorf("%w: %s", errCanaryFailed, tr.Reason)
 	}
 	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, isFirstRevision, nil, time.Time{}, 0, 0
@@ -176,7 +176,7 @@ func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced boo
 
 // markLoaded starts the timer of a revision's canary run. A non-nil err is a load failure that is not the revision's
 // fault, and postpones the run.
-func (t *Trials) markLoaded(id perigee.RevisionID, err error) {
+func (t *Canaries) markLoaded(id perigee.RevisionID, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -197,7 +197,7 @@ var errCanaryFailed = errors.New("the revision failed on this node")
 
 // recordRequest counts a successful or failed request in a revision's canary run. It reports whether the run now has
 // enough requests to pass.
-func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) (due bool) {
+func (t *Canaries) recordRequest(id perigee.RevisionID, failed bool) (due bool) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	if tr == nil || tr.State != perigee.Trying {
@@ -218,7 +218,7 @@ func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) (due bool) {
 }
 
 // recordCrash fails the canary run of a container whose server has exited, even if no request has noticed that.
-func (t *Trials) recordCrash(id perigee.RevisionID, why string) {
+func (t *Canaries) recordCrash(id perigee.RevisionID, why string) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	fails := tr != nil && tr.State == perigee.Trying && !tr.isFirstRevision
@@ -229,7 +229,7 @@ func (t *Trials) recordCrash(id perigee.RevisionID, why string) {
 }
 
 // probePending reports whether a revision's probe is still pending.
-func (t *Trials) probePending(id perigee.RevisionID) bool {
+func (t *Canaries) probePending(id perigee.RevisionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -237,7 +237,7 @@ func (t *Trials) probePending(id perigee.RevisionID) bool {
 }
 
 // recordProbe records a probe result.
-func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
+func (t *Canaries) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	tr := t.byRev[id]
 	failsEvenFirstRevision := got.neverStarted || got.usedHealthPath
@@ -260,7 +260,7 @@ func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 
 // awaitProbe waits for a revision's probe result and reports whether there is a probe. The result has no text if ctx
 // was canceled first.
-func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got probeResult, probed bool) {
+func (t *Canaries) awaitProbe(ctx context.Context, id perigee.RevisionID) (got probeResult, probed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -280,7 +280,7 @@ func (t *Trials) awaitProbe(ctx context.Context, id perigee.RevisionID) (got pro
 // timeCanaryRuns restarts the timers of the canary runs that cannot get requests, because their deploy is not recorded
 // yet or has been replaced. Such a revision must not pass by doing nothing. It returns when the next timer expires, or
 // zero if none is running.
-func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Time) (next time.Time) {
+func (t *Canaries) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Time) (next time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, tr := range t.byRev {
@@ -307,14 +307,14 @@ func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Ti
 
 // awaitsResponses reports whether a canary run whose time is up would fail if its unanswered requests did. Otherwise a
 // revision that hangs would pass before its first request times out. The caller holds mu.
-func (t *Trials) awaitsResponses(id perigee.RevisionID, tr *canaryRun, now time.Time) bool {
+func (t *Canaries) awaitsResponses(id perigee.RevisionID, tr *canaryRun, now time.Time) bool {
 	open := t.unanswered(id) + tr.abandoned
 	couldFail := open > 0 && 2*(tr.failures+open) >= tr.requests+open && !tr.isFirstRevision
 	return couldFail && now.Sub(tr.startedAt) < t.duration+maxResponseWait
 }
 
 // finishDueCanaryRuns decides the canary runs that have reached their time limit or request count.
-func (t *Trials) finishDueCanaryRuns(now time.Time) {
+func (t *Canaries) finishDueCanaryRuns(now time.Time) {
 	var changed bool
 	failed := map[perigee.RevisionID]string{}
 	t.mu.Lock()
@@ -338,7 +338,7 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 			continue
 		}
 
-		tr.State, tr.Crashes = perigee.TrialNone, 0
+		tr.State, tr.Crashes = perigee.CanaryNone, 0
 		if err := t.put(id, tr); err != nil {
 			t.log.Warn("failed to record a successful canary run", "revision", id, "err", err)
 		}
@@ -356,16 +356,16 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 }
 
 // fail marks a revision's canary run as failed.
-func (t *Trials) fail(id perigee.RevisionID, why string) {
+func (t *Canaries) fail(id perigee.RevisionID, why string) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	isUndecided := tr != nil && tr.State != perigee.TrialNone && tr.State != perigee.TrialFailed
+	isUndecided := tr != nil && tr.State != perigee.CanaryNone && tr.State != perigee.CanaryFailed
 	if t.closed || !isUndecided {
 		t.mu.Unlock()
 		return
 	}
 
-	tr.State, tr.Reason = perigee.TrialFailed, why
+	tr.State, tr.Reason = perigee.CanaryFailed, why
 	if err := t.put(id, tr); err != nil {
 		t.log.Warn("failed to record a failed canary run", "revision", id, "err", err)
 	}
@@ -376,7 +376,7 @@ func (t *Trials) fail(id perigee.RevisionID, why string) {
 
 // Rest prepares for a clean exit. It resets running canary runs so that the next process repeats them without counting a
 // crash, and disables further writes.
-func (t *Trials) Rest() {
+func (t *Canaries) Rest() {
 	t.saveResponses()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -392,7 +392,7 @@ func (t *Trials) Rest() {
 }
 
 // dropUnknownRevisions deletes the state of revisions that no longer exist.
-func (t *Trials) dropUnknownRevisions(known func(perigee.RevisionID) bool) {
+func (t *Canaries) dropUnknownRevisions(known func(perigee.RevisionID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id := range t.byRev {
@@ -406,25 +406,25 @@ func (t *Trials) dropUnknownRevisions(known func(perigee.RevisionID) bool) {
 }
 
 // state returns the state of a revision's canary run and the reason for any failure.
-func (t *Trials) state(id perigee.RevisionID) (perigee.Trial, string) {
+func (t *Canaries) state(id perigee.RevisionID) (perigee.Canary, string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if tr := t.byRev[id]; tr != nil {
 		return tr.State, tr.Reason
 	}
-	return perigee.TrialNone, ""
+	return perigee.CanaryNone, ""
 }
 
 // publishedStates returns the states of canary runs to publish in the node's gossip status. Runs that have passed are
 // omitted.
-func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
+func (t *Canaries) publishedStates() map[perigee.RevisionID]perigee.Canary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var out map[perigee.RevisionID]perigee.Trial
+	var out map[perigee.RevisionID]perigee.Canary
 	for id, tr := range t.byRev {
-		if tr.State != perigee.TrialNone {
+		if tr.State != perigee.CanaryNone {
 			if out == nil {
-				out = map[perigee.RevisionID]perigee.Trial{}
+				out = map[perigee.RevisionID]perigee.Canary{}
 			}
 			out[id] = tr.State
 		}
@@ -433,7 +433,7 @@ func (t *Trials) publishedStates() map[perigee.RevisionID]perigee.Trial {
 }
 
 // put stores the state of a canary run in memory and on disk. The caller holds mu.
-func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
+func (t *Canaries) put(id perigee.RevisionID, tr *canaryRun) error {
 	if t.closed {
 		return peercall.ErrRestarts
 	}
@@ -443,7 +443,7 @@ func (t *Trials) put(id perigee.RevisionID, tr *canaryRun) error {
 
 // save writes the state file of a canary run atomically. It does not fsync, because the file only has to survive a
 // process crash.
-func (t *Trials) save(id perigee.RevisionID, tr *canaryRun) error {
+func (t *Canaries) save(id perigee.RevisionID, tr *canaryRun) error {
 	b, err := json.Marshal(tr)
 	if err != nil {
 		return err

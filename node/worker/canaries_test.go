@@ -13,16 +13,16 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
-func canariesIn(t *testing.T, dir string) *Trials {
+func canariesIn(t *testing.T, dir string) *Canaries {
 	t.Helper()
-	tr, err := OpenTrials(dir, time.Second, slog.New(slog.NewTextHandler(t.Output(), nil)))
+	tr, err := OpenCanaries(dir, time.Second, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return tr
 }
 
-func (t *Trials) mustBegin(tb testing.TB, id perigee.RevisionID) {
+func (t *Canaries) mustBegin(tb testing.TB, id perigee.RevisionID) {
 	tb.Helper()
 	if err := t.begin(id, false, false, false); err != nil {
 		tb.Fatal(err)
@@ -30,7 +30,7 @@ func (t *Trials) mustBegin(tb testing.TB, id perigee.RevisionID) {
 	t.markLoaded(id, nil)
 }
 
-func wantState(tb testing.TB, t *Trials, id perigee.RevisionID, want perigee.Trial) {
+func wantState(tb testing.TB, t *Canaries, id perigee.RevisionID, want perigee.Canary) {
 	tb.Helper()
 	if got, why := t.state(id); got != want {
 		tb.Errorf("%s is in state %d (%s), want %d", id, got, why, want)
@@ -42,16 +42,16 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 		name      string
 		good, bad int
 		after     time.Duration
-		want      perigee.Trial
+		want      perigee.Canary
 	}{
 		{"no request, no time", 0, 0, 0, perigee.Trying},
-		{"no request", 0, 0, 2 * time.Second, perigee.TrialNone},
-		{"enough requests", canaryRequestsToPass, 0, 0, perigee.TrialNone},
-		{"enough requests, two bad", canaryRequestsToPass - 2, 2, 0, perigee.TrialNone},
-		{"three bad", 0, maxCanaryFailures, 0, perigee.TrialFailed},
-		{"one, and bad", 0, 1, 2 * time.Second, perigee.TrialFailed},
+		{"no request", 0, 0, 2 * time.Second, perigee.CanaryNone},
+		{"enough requests", canaryRequestsToPass, 0, 0, perigee.CanaryNone},
+		{"enough requests, two bad", canaryRequestsToPass - 2, 2, 0, perigee.CanaryNone},
+		{"three bad", 0, maxCanaryFailures, 0, perigee.CanaryFailed},
+		{"one, and bad", 0, 1, 2 * time.Second, perigee.CanaryFailed},
 		{"one, and bad, so far", 0, 1, 0, perigee.Trying},
-		{"one of three bad", 2, 1, 2 * time.Second, perigee.TrialNone},
+		{"one of three bad", 2, 1, 2 * time.Second, perigee.CanaryNone},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tr := canariesIn(t, t.TempDir())
@@ -76,7 +76,7 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 			tr.recordRequest("r", true)
 		}
 		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
-		wantState(t, tr, "r", perigee.TrialNone)
+		wantState(t, tr, "r", perigee.CanaryNone)
 	})
 	t.Run("first route", func(t *testing.T) {
 		tr := canariesIn(t, t.TempDir())
@@ -91,8 +91,8 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 			}
 		}
 		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
-		wantState(t, tr, "first", perigee.TrialNone)
-		wantState(t, tr, "second", perigee.TrialFailed)
+		wantState(t, tr, "first", perigee.CanaryNone)
+		wantState(t, tr, "second", perigee.CanaryFailed)
 	})
 	t.Run("health path", func(t *testing.T) {
 		tr := canariesIn(t, t.TempDir())
@@ -106,9 +106,9 @@ func TestCanaryPassesOrFailsByErrorRateAndElapsedTime(t *testing.T) {
 			tr.recordProbe(id, probeResult{failed: bad, usedHealthPath: true})
 		}
 		tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
-		wantState(t, tr, "good", perigee.TrialNone)
-		wantState(t, tr, "bad", perigee.TrialFailed)
-		if row := tr.publishedStates(); len(row) != 1 || row["bad"] != perigee.TrialFailed {
+		wantState(t, tr, "good", perigee.CanaryNone)
+		wantState(t, tr, "bad", perigee.CanaryFailed)
+		if row := tr.publishedStates(); len(row) != 1 || row["bad"] != perigee.CanaryFailed {
 			t.Errorf("row %v, want what failed only", row)
 		}
 	})
@@ -121,9 +121,9 @@ func TestRevisionIsQuarantinedIfNodeCrashesTwiceDuringItsCanary(t *testing.T) {
 	tr.mustBegin(t, "bad")
 	tr.mustBegin(t, "good")
 	tr.finishDueCanaryRuns(time.Now().Add(time.Hour))
-	wantState(t, tr, "good", perigee.TrialNone)
+	wantState(t, tr, "good", perigee.CanaryNone)
 	tr = canariesIn(t, dir)
-	wantState(t, tr, "bad", perigee.TrialNone) // it had also passed
+	wantState(t, tr, "bad", perigee.CanaryNone) // it had also passed
 
 	dir = t.TempDir()
 	tr = canariesIn(t, dir)
@@ -136,14 +136,14 @@ func TestRevisionIsQuarantinedIfNodeCrashesTwiceDuringItsCanary(t *testing.T) {
 	wantState(t, tr, "bad", perigee.Untried)
 	tr.mustBegin(t, "bad")
 	tr = canariesIn(t, dir)
-	wantState(t, tr, "bad", perigee.TrialFailed)
+	wantState(t, tr, "bad", perigee.CanaryFailed)
 	if err := tr.begin("bad", false, false, false); !errors.Is(err, errCanaryFailed) || !strings.Contains(err.Error(), "crashed 2 times") {
 		t.Errorf("begin: %v", err)
 	}
 	if err := tr.begin("bad", false, false, true); err != nil {
 		t.Errorf("begin, forced: %v", err)
 	}
-	wantState(t, tr, "bad", perigee.TrialNone)
+	wantState(t, tr, "bad", perigee.CanaryNone)
 }
 
 func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
@@ -155,7 +155,7 @@ func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 	}
 	tr := canariesIn(t, dir)
 	wantState(t, tr, "0123456789ab", perigee.Untried)
-	wantState(t, tr, "ba9876543210", perigee.TrialFailed)
+	wantState(t, tr, "ba9876543210", perigee.CanaryFailed)
 	tr.dropUnknownRevisions(func(perigee.RevisionID) bool { return false })
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) > 0 {
@@ -164,7 +164,7 @@ func TestInvalidAndObsoleteCanaryFilesAreRemoved(t *testing.T) {
 	if err := tr.register("new", func() bool { return true }); err != nil {
 		t.Fatal(err)
 	}
-	wantState(t, tr, "new", perigee.TrialNone)
+	wantState(t, tr, "new", perigee.CanaryNone)
 }
 
 func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
@@ -197,13 +197,13 @@ func TestCanaryWaitsForUnansweredRequestsThatCouldFailIt(t *testing.T) {
 		name       string
 		good, open int
 		after      time.Duration
-		want       perigee.Trial
+		want       perigee.Canary
 	}{
 		{"all hang", 0, 1, 2 * time.Second, perigee.Trying},
 		{"half hang", 3, 3, 2 * time.Second, perigee.Trying},
-		{"most were answered", 3, 1, 2 * time.Second, perigee.TrialNone},
-		{"enough were answered", canaryRequestsToPass, 100, 0, perigee.TrialNone},
-		{"they never time out", 0, 1, 2 * maxResponseWait, perigee.TrialNone},
+		{"most were answered", 3, 1, 2 * time.Second, perigee.CanaryNone},
+		{"enough were answered", canaryRequestsToPass, 100, 0, perigee.CanaryNone},
+		{"they never time out", 0, 1, 2 * maxResponseWait, perigee.CanaryNone},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tr := canariesIn(t, t.TempDir())

@@ -50,7 +50,7 @@ func (r *Replicator) takeDormant(id perigee.RevisionID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	defer delete(r.dormant, id)
-	return r.dormant[id] && state == perigee.TrialNone
+	return r.dormant[id] && state == perigee.CanaryNone
 }
 
 // keepsRunning reports whether the warm replicas of a container have an instance even while they are idle.

@@ -267,7 +267,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 
 	spec := r.newSpec(rev, b)
-	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
+	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.CanaryNone { // otherwise loading compiles it
 		if err := r.executorOf(rev).Prepare(ctx, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
@@ -300,10 +300,10 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		}
 
 		// A container that was idle before a restart is loaded without an instance, so that not all start at once.
-		// TrialNone means that the canary run has passed. Such a proven revision on V8 is also loaded without an instance if
+		// CanaryNone means that the canary run has passed. Such a proven revision on V8 is also loaded without an instance if
 		// the node lacks the memory or the sandbox service for one.
 		canary, _ := r.canaries.state(rev.ID)
-		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.TrialNone
+		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.CanaryNone
 		spec.inAdvance = spec.proven && r.isAdvanceReplica(r.plans.At(r.gossip.View()), r.gossip.View().Desired.Functions[name])
 		load := r.loadAsCanary
 		if reloadsSecrets {
@@ -392,8 +392,8 @@ func (r *Replicator) Room(rev *perigee.Revision) error {
 	return r.roomForBundle(rev.Size)
 }
 
-// Holders lists the peers that advertise a revision, nearest first.
-func (r *Replicator) Holders(id perigee.RevisionID) []perigee.NodeID {
+// Replicas lists the peers that advertise a revision, nearest first.
+func (r *Replicator) Replicas(id perigee.RevisionID) []perigee.NodeID {
 	var out []perigee.NodeID
 	self := r.self().ID
 	for node, p := range r.gossip.View().Observed.Nodes {

@@ -204,11 +204,11 @@ func (f *bundleDownload) sourceErrors() error {
 // findSources adds sources: peers that advertise the revision and planned replicas that are also downloading it.
 func (f *bundleDownload) findSources(now time.Time) {
 	view := f.replicator.gossip.View()
-	holders := f.replicator.Holders(f.rev.ID)
-	if f.preferredSource != "" && !slices.Contains(holders, f.preferredSource) {
-		holders = append([]perigee.NodeID{f.preferredSource}, holders...)
+	replicas := f.replicator.Replicas(f.rev.ID)
+	if f.preferredSource != "" && !slices.Contains(replicas, f.preferredSource) {
+		replicas = append([]perigee.NodeID{f.preferredSource}, replicas...)
 	}
-	for _, id := range holders[:min(len(holders), maxSourcesWithCompleteBundle)] {
+	for _, id := range replicas[:min(len(replicas), maxSourcesWithCompleteBundle)] {
 		f.addSource(id, true, now)
 	}
 
@@ -217,10 +217,10 @@ func (f *bundleDownload) findSources(now time.Time) {
 		return
 	}
 
-	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Holders), func(id perigee.NodeID) bool {
+	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Replicas), func(id perigee.NodeID) bool {
 		p := view.Observed.Nodes[id]
 		isAlive := p != nil && p.State == perigee.NodeAlive
-		return id == f.replicator.self().ID || slices.Contains(holders, id) || !isAlive
+		return id == f.replicator.self().ID || slices.Contains(replicas, id) || !isAlive
 	})
 	others = f.replicator.Nearest(others)
 	for _, id := range others[:min(len(others), maxSourcesWithPartialBundle)] {

@@ -18,11 +18,11 @@ func TestHangingRevisionFailsItsCanary(t *testing.T) {
 		leave, respond  time.Duration // when the slow requests lose their client or get a response; 0 = never
 		explicitTimeout bool
 		body            int64
-		want            perigee.Trial
+		want            perigee.Canary
 	}{
-		{name: "the client stays", slow: 1, want: perigee.TrialFailed},
-		{name: "the clients give up", slow: 3, leave: time.Second, want: perigee.TrialFailed},
-		{name: "they give up before a timeout", slow: 3, leave: time.Second, explicitTimeout: true, want: perigee.TrialFailed},
+		{name: "the client stays", slow: 1, want: perigee.CanaryFailed},
+		{name: "the clients give up", slow: 3, leave: time.Second, want: perigee.CanaryFailed},
+		{name: "they give up before a timeout", slow: 3, leave: time.Second, explicitTimeout: true, want: perigee.CanaryFailed},
 		{name: "one client gives up", slow: 1, leave: time.Second},
 		{name: "most get a response", good: 4, slow: 3, leave: time.Second},
 		{name: "the clients hardly wait", slow: 3, leave: time.Millisecond},

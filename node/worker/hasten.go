@@ -30,7 +30,7 @@ func (r *Replicator) postponeIdleLoads() {
 
 // Hasten asks a function's replicas to load it next. It reports whether one is likely to advertise it soon, and does not block.
 func (r *Replicator) Hasten(view *perigee.View, fn *perigee.Function) bool {
-	for _, node := range r.plans.At(view).Plan(fn).Holders {
+	for _, node := range r.plans.At(view).Plan(fn).Replicas {
 		if node != r.self().ID {
 			r.remind(node, "/hasten-load/"+fn.Name)
 		}

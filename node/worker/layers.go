@@ -162,7 +162,7 @@ func (r *Replicator) keepImagesForRollback(view *perigee.View, fn *perigee.Funct
 			p := view.Observed.Nodes[id]
 			return p != nil && p.Revisions[rev.ID] >= perigee.Held
 		}
-		if rev.Manifest.Container == nil || targets[rev.ID].keepBundle || slices.ContainsFunc(plan.Holders, has) {
+		if rev.Manifest.Container == nil || targets[rev.ID].keepBundle || slices.ContainsFunc(plan.Replicas, has) {
 			continue
 		}
 		if !r.placementAllows(view, &localRevision{rev: rev}) || !r.store.HasRevision(rev) {

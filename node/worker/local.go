@@ -286,7 +286,7 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 	res.Start = edgeproxy.StartWarm
 	began := time.Now()
 	h = l.replicator.lookup(rev)
-	if state, why := l.replicator.canaries.state(rev); state == perigee.TrialFailed && fn.Rollout != placement.RolloutAll {
+	if state, why := l.replicator.canaries.state(rev); state == perigee.CanaryFailed && fn.Rollout != placement.RolloutAll {
 		return res, nil, l.notLoadedError(fmt.Errorf("%w: %s", errCanaryFailed, why))
 	}
 	if h == nil || h.replicaState < perigee.Warm {

@@ -16,11 +16,11 @@ func passedOnWarmReplicas(ro *placement.Rollout, plan placement.Plan) bool {
 	if ro == nil || len(ro.Passed) == 0 || len(ro.Failed) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(plan.Holders, func(id perigee.NodeID) bool { return plan.Warm[id] && !slices.Contains(ro.Passed, id) })
+	return !slices.ContainsFunc(plan.Replicas, func(id perigee.NodeID) bool { return plan.Warm[id] && !slices.Contains(ro.Passed, id) })
 }
 
 // adoptPass marks a revision that this node has not run as passed.
-func (t *Trials) adoptPass(id perigee.RevisionID) {
+func (t *Canaries) adoptPass(id perigee.RevisionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -30,7 +30,7 @@ func (t *Trials) adoptPass(id perigee.RevisionID) {
 		return
 	}
 
-	tr.State = perigee.TrialNone
+	tr.State = perigee.CanaryNone
 	if err := t.put(id, tr); err != nil {
 		t.log.Warn("failed to record that a revision has passed on other nodes", "revision", id, "err", err)
 	}
@@ -40,12 +40,12 @@ func (t *Trials) adoptPass(id perigee.RevisionID) {
 // values are the names of their functions.
 type earlierPasses map[perigee.RevisionID]string
 
-func (t *Trials) earlierPasses(view *perigee.View) earlierPasses {
+func (t *Canaries) earlierPasses(view *perigee.View) earlierPasses {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	passes := earlierPasses{}
 	for name, fn := range view.Desired.Functions {
-		if tr := t.byRev[fn.Live.ID]; tr != nil && tr.State == perigee.TrialNone {
+		if tr := t.byRev[fn.Live.ID]; tr != nil && tr.State == perigee.CanaryNone {
 			passes[fn.Live.ID] = name
 		}
 	}
@@ -61,13 +61,13 @@ func (p earlierPasses) forget(view *perigee.View, advertised map[perigee.Revisio
 }
 
 // addTo returns the canary states with an entry for each pass.
-func (p earlierPasses) addTo(states map[perigee.RevisionID]perigee.Trial) map[perigee.RevisionID]perigee.Trial {
+func (p earlierPasses) addTo(states map[perigee.RevisionID]perigee.Canary) map[perigee.RevisionID]perigee.Canary {
 	if len(p) == 0 {
 		return states
 	}
-	all := map[perigee.RevisionID]perigee.Trial{}
+	all := map[perigee.RevisionID]perigee.Canary{}
 	for id := range p {
-		all[id] = perigee.TrialNone
+		all[id] = perigee.CanaryNone
 	}
 	maps.Copy(all, states)
 	return all

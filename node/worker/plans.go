@@ -47,7 +47,7 @@ func Wanted(plan placement.Plan, id perigee.NodeID) perigee.Warmth {
 	switch {
 	case plan.Warm[id]:
 		return perigee.Warm
-	case slices.Contains(plan.Holders, id):
+	case slices.Contains(plan.Replicas, id):
 		return perigee.Held
 	}
 	return perigee.Absent

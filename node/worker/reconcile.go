@@ -161,7 +161,7 @@ func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
@@ -173,7 +173,7 @@ func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Funct
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.TrialFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
@@ -197,12 +197,12 @@ func (r *Replicator) keepForRollback(view *perigee.View, fn *perigee.Function, p
 
 // fullyReplicated reports whether the plan has replicas and all of them have the live revision.
 func fullyReplicated(view *perigee.View, fn *perigee.Function, plan placement.Plan) bool {
-	for _, id := range plan.Holders {
+	for _, id := range plan.Replicas {
 		if p := view.Observed.Nodes[id]; p == nil || p.Revisions[fn.Live.ID] < Wanted(plan, id) {
 			return false
 		}
 	}
-	return len(plan.Holders) > 0
+	return len(plan.Replicas) > 0
 }
 
 // loadedRevisionsByFunction lists the revisions that are warm here, by function.

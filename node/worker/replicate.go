@@ -51,7 +51,7 @@ type Replicator struct {
 	gossip           *gossip.Gossip
 	plans            *Plans
 	rollouts         *Rollouts
-	canaries         *Trials
+	canaries         *Canaries
 	state            *kv.Service
 	store            *bundle.Store
 	disk             *Disk
@@ -151,7 +151,7 @@ type Config struct {
 	Gossip   *gossip.Gossip
 	Plans    *Plans
 	Rollouts *Rollouts
-	Trials   *Trials
+	Canaries *Canaries
 	Secrets  *Secrets
 	State    *kv.Service
 	SQL      *sqldb.Service
@@ -201,7 +201,7 @@ func NewReplicator(cfg Config) *Replicator {
 		gossip:                cfg.Gossip,
 		plans:                 cfg.Plans,
 		rollouts:              cfg.Rollouts,
-		canaries:              cfg.Trials,
+		canaries:              cfg.Canaries,
 		state:                 cfg.State,
 		store:                 cfg.Store,
 		disk:                  cfg.Disk,
@@ -303,7 +303,7 @@ func (r *Replicator) NeededHere(view *perigee.View) bool {
 		if h == nil {
 			continue
 		}
-		others := plans.Plan(fn).Holders
+		others := plans.Plan(fn).Replicas
 		if len(others) == 0 || slices.Contains(others, r.self().ID) {
 			continue // no other node is eligible, or this node is not draining
 		}
@@ -328,7 +328,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	if (!onDisk || to == perigee.Warm) && r.checkNodeSupportsRuntime(rev) != nil {
 		return
 	}
-	if !onDisk && len(r.Holders(rev.ID)) == 0 {
+	if !onDisk && len(r.Replicas(rev.ID)) == 0 {
 		return
 	}
 

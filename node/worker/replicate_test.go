@@ -549,7 +549,7 @@ func TestPlansAreCachedUntilInputsChange(t *testing.T) {
 	}
 	s.SetRow(func(r *perigee.Row) { r.Draining = true })
 	second := p.At(s.View())
-	if second == first || len(second.Plan(s.View().Desired.Functions["a"]).Holders) > 0 {
+	if second == first || len(second.Plan(s.View().Desired.Functions["a"]).Replicas) > 0 {
 		t.Error("a node that drains is still planned")
 	}
 	s.SetRow(func(r *perigee.Row) { r.Draining = false })

@@ -40,7 +40,7 @@ func TestOnlyBucketRequestsThatNeedThePrimaryAreRoundTrips(t *testing.T) {
 func TestQueueMessageIsARoundTripToItsPrimary(t *testing.T) {
 	cluster := viewtest.New(perigee.Manifest{Name: "mailer"})
 	cluster.AddNodes(feature.Level, "wdc-1")
-	cluster.Claim("mailer", &perigee.Home{Node: "wdc-1", Number: 1 << 44})
+	cluster.Claim("mailer", &perigee.Primary{Node: "wdc-1", Number: 1 << 44})
 	router := &serviceRouter{bindings: &bindings{view: cluster.View}, manifest: &perigee.Manifest{Name: "shop"}}
 	for range guestServices {
 		router.services = append(router.services, inProcess{http.NotFoundHandler()})

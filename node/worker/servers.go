@@ -60,7 +60,7 @@ func (r *Replicator) probesInOwnInstance(h *localRevision) bool {
 		return isSingle(m)
 	}
 
-	lacksStores := m.KeepsState() && len(r.gossip.View().Desired.Homes[m.Name]) == 0
+	lacksStores := m.KeepsState() && len(r.gossip.View().Desired.Primaries[m.Name]) == 0
 	mayRunHere := h.server.isHere.Load() || r.isPending(h.rev.ID)
 	return h.trial != nil || lacksStores || !mayRunHere
 }

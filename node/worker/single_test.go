@@ -34,15 +34,15 @@ func TestMain(m *testing.M) {
 type single struct {
 	*member.Member
 	*member.Cluster
-	t       *testing.T
-	dir     string
-	store   *bundle.Store
-	runtime *runtime.Runtime
-	trials  *Trials
-	secrets *Secrets
-	rep     *Replicator
-	local   *Local
-	closed  bool
+	t        *testing.T
+	dir      string
+	store    *bundle.Store
+	runtime  *runtime.Runtime
+	canaries *Canaries
+	secrets  *Secrets
+	rep      *Replicator
+	local    *Local
+	closed   bool
 }
 
 func newSingle(t *testing.T) *single {
@@ -77,14 +77,14 @@ func (s *single) open() {
 	must(err)
 	out, err := egress.New(egress.Config{Logger: s.Log})
 	must(err)
-	s.trials, err = OpenTrials(filepath.Join(s.dir, "trials"), DefaultTrial, s.Log)
+	s.canaries, err = OpenCanaries(filepath.Join(s.dir, "trials"), DefaultCanaryTime, s.Log)
 	must(err)
 	disk := NewDisk(vfs.OS{}, s.dir, DefaultReserve, s.Log)
 	disk.Look()
 	plans := &Plans{}
 	s.secrets = NewSecrets(s.Identity, s.Gossip, s.Link.Control, filepath.Join(s.dir, "secrets"), s.Log)
 	s.rep = NewReplicator(Config{
-		Self: s.Identity.Claims, Gossip: s.Gossip, Plans: plans, Rollouts: NewRollouts(plans), Trials: s.trials, Secrets: s.secrets, Store: s.store, Disk: disk,
+		Self: s.Identity.Claims, Gossip: s.Gossip, Plans: plans, Rollouts: NewRollouts(plans), Canaries: s.canaries, Secrets: s.secrets, Store: s.store, Disk: disk,
 		Messages: func(_ *perigee.Manifest, next http.RoundTripper) http.RoundTripper { return next },
 		Runtime:  s.runtime, Egress: out, Control: s.Link.Control, RTT: s.Link.RTT, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: s.Log,
 	})
@@ -97,7 +97,7 @@ func (s *single) close() {
 	}
 	s.closed = true
 	s.rep.Stop()
-	s.trials.Rest()
+	s.canaries.Rest()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := s.runtime.Close(ctx); err != nil {

@@ -53,7 +53,7 @@ func (r *Replicator) rollBackIfFailed(s *placement.Split, now time.Time) {
 		if reason = s.ExcessErrors(); reason == "" {
 			return
 		}
-	} else if state, why := r.canaries.state(s.Candidate); state == perigee.TrialFailed && at.IsZero() {
+	} else if state, why := r.canaries.state(s.Candidate); state == perigee.CanaryFailed && at.IsZero() {
 		reason = fmt.Sprintf("it failed its canary trial on %s: %.300s", r.self().ID, why)
 	}
 	if at.IsZero() {
@@ -72,7 +72,7 @@ func (r *Replicator) isSplitCandidate(rev *perigee.Revision) bool {
 
 // failSplit marks a split's candidate as failed, even if it has passed its canary run. It reports whether the mark is
 // new.
-func (t *Trials) failSplit(id perigee.RevisionID, reason string, at time.Time) bool {
+func (t *Canaries) failSplit(id perigee.RevisionID, reason string, at time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	tr := t.byRev[id]
@@ -82,7 +82,7 @@ func (t *Trials) failSplit(id perigee.RevisionID, reason string, at time.Time) b
 	if t.closed || tr.SplitFailedAt != 0 {
 		return false
 	}
-	tr.State, tr.Reason, tr.SplitFailedAt = perigee.TrialFailed, reason, at.Unix()
+	tr.State, tr.Reason, tr.SplitFailedAt = perigee.CanaryFailed, reason, at.Unix()
 	if err := t.put(id, tr); err != nil {
 		t.log.Warn("failed to record the rollback of a traffic split", "revision", id, "err", err)
 	}
@@ -90,7 +90,7 @@ func (t *Trials) failSplit(id perigee.RevisionID, reason string, at time.Time) b
 }
 
 // splitFailure returns the arguments of failSplit for a revision, or zero values if it was not called.
-func (t *Trials) splitFailure(id perigee.RevisionID) (reason string, unixTime int64) {
+func (t *Canaries) splitFailure(id perigee.RevisionID) (reason string, unixTime int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if tr := t.byRev[id]; tr != nil && tr.SplitFailedAt != 0 {
@@ -100,11 +100,11 @@ func (t *Trials) splitFailure(id perigee.RevisionID) (reason string, unixTime in
 }
 
 // clearSplitFailure undoes failSplit for a revision that the user has forced to go live.
-func (t *Trials) clearSplitFailure(id perigee.RevisionID) {
+func (t *Canaries) clearSplitFailure(id perigee.RevisionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if tr := t.byRev[id]; tr != nil && tr.SplitFailedAt != 0 && !t.closed {
-		tr.State, tr.Reason, tr.SplitFailedAt = perigee.TrialNone, "", 0
+		tr.State, tr.Reason, tr.SplitFailedAt = perigee.CanaryNone, "", 0
 		if err := t.put(id, tr); err != nil {
 			t.log.Warn("failed to record a forced promotion", "revision", id, "err", err)
 		}

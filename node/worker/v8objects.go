@@ -52,7 +52,7 @@ func attributeCalls(spec *process.Spec, g *guestSpec) {
 // classDescription lets a request on V8 make the IDs of objects without asking the node (js/v8/object-ids.ts).
 type classDescription struct {
 	Namespace string                       `json:"namespace"`
-	Cells     [objectid.FedRAMP + 1]uint16 `json:"cells,omitzero"` // the birth cell near the client, by jurisdiction
+	Cells     [objectid.FedRAMP + 1]uint16 `json:"cells,omitzero"` // the directory near the client, by jurisdiction
 	Error     string                       `json:"error,omitempty"`
 }
 

@@ -85,7 +85,7 @@ func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regio
 	// Only the primary knows where the objects really are. If there is none yet, or it does not answer, the loop below
 	// checks the locations in the manifest.
 	var places map[string]*place
-	if group.LatestHome(v, next.Name) != nil {
+	if group.LatestPrimary(v, next.Name) != nil {
 		var err error
 		if places, err = s.fetchLocations(ctx, next.Name); err != nil && anyNew && !regionsOnly { // new rules may be the remedy for that error
 			return fmt.Errorf("find out where its blob stores are: %w", err)

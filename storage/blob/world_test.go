@@ -113,7 +113,7 @@ func (w *world) must(err error) {
 	}
 }
 
-func (w *world) primary() perigee.NodeID { return group.LatestHome(w.View(), w.function).Node }
+func (w *world) primary() perigee.NodeID { return group.LatestPrimary(w.View(), w.function).Node }
 
 // counters returns the primary's description of the store, or nil.
 func (w *world) counters() (s *store.BlobStore) {

@@ -45,7 +45,7 @@ func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j obj
 	if _, exists := CellAt(v, function, anchor, j); exists {
 		return nil
 	}
-	if _, err := Home(v, function); err != nil {
+	if _, err := Primary(v, function); err != nil {
 		return err
 	}
 	fn, p, key := v.Desired.Functions[function], v.Observed.Nodes[anchor], firstCell(function, j)

@@ -150,7 +150,7 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 		return fmt.Errorf("node %s may not store this state (%s): use `perigee state export --id` and `perigee state import`", s.cfg.Self.ID, rule)
 	}
 	if key.IsDormant(s.cfg.View()) { // a promotion may have left it empty
-		if err := s.cells.EnsureBirthCell(ctx, key); err != nil {
+		if err := s.cells.EnsureDirectory(ctx, key); err != nil {
 			return err
 		}
 	}

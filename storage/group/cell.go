@@ -39,7 +39,7 @@ func Cells(v *perigee.View, function string) []Cell {
 // FindCell returns one element of Cells.
 func FindCell(v *perigee.View, key Key) (Cell, bool) {
 	c := Cell{Key: key, Jurisdiction: key.Jurisdiction()}
-	if h := key.LatestHome(v); h != nil {
+	if h := key.LatestPrimary(v); h != nil {
 		c.Leader, c.Standby, c.Group = h.Node, h.Standby, IDOf(h)
 	}
 	if key.Cell == 0 {
@@ -82,7 +82,7 @@ func residesIn(v *perigee.View, function string, j objectid.Jurisdiction) bool {
 
 // registryOf returns the registry that a function's primary has published, or nil.
 func registryOf(v *perigee.View, function string) *perigee.CellRegistry {
-	if h := LatestHome(v, function); h != nil {
+	if h := LatestPrimary(v, function); h != nil {
 		return h.Cells
 	}
 	return nil
@@ -114,19 +114,19 @@ func (key Key) admits(v *perigee.View, group uint64) bool {
 	return ok && group >= entry.Group
 }
 
-// claims returns the group's Home records with the winner first, or nil if the registry does not accept the winner.
-func (key Key) claims(v *perigee.View) []*perigee.Home {
+// claims returns the group's Primary records with the winner first, or nil if the registry does not accept the winner.
+func (key Key) claims(v *perigee.View) []*perigee.Primary {
 	if claims := key.allClaims(v); len(claims) > 0 && key.admits(v, IDOf(claims[0])) {
 		return claims
 	}
 	return nil
 }
 
-func (key Key) allClaims(v *perigee.View) []*perigee.Home {
+func (key Key) allClaims(v *perigee.View) []*perigee.Primary {
 	if key.Cell == 0 {
-		return v.Desired.Homes[key.Function]
+		return v.Desired.Primaries[key.Function]
 	}
-	return v.Desired.CellHomes[perigee.CellKey(key)]
+	return v.Desired.CellPrimaries[perigee.CellKey(key)]
 }
 
 // AwaitsRestore reports whether a group has had state, but no node is its primary. For a new cell, that can also be so for a
@@ -135,7 +135,7 @@ func (key Key) AwaitsRestore(v *perigee.View) bool {
 	if key.Cell == 0 {
 		return AwaitsRestore(v, key.Function)
 	}
-	return key.isReady(v) && key.LatestHome(v) == nil
+	return key.isReady(v) && key.LatestPrimary(v) == nil
 }
 
 // maxCellNumber ends the range of the last jurisdiction.

@@ -90,7 +90,7 @@ func deletedBelow(r *perigee.CellRegistry) uint64 {
 // isFenced reports whether the registry will never accept the Raft group with an ID as a further cell. One that it merely
 // lacks may be newer than this node's View.
 func (key Key) isFenced(v *perigee.View, group uint64) bool {
-	h := LatestHome(v, key.Function)
+	h := LatestPrimary(v, key.Function)
 	if h == nil {
 		return group < lastDeletedGroup(v, key.Function)
 	}

@@ -27,7 +27,7 @@ func TestChangesThatCellsCannotFollowAreRefused(t *testing.T) {
 		m := perigee.Manifest{Name: function}
 		shared := viewtest.New(m)
 		shared.AddNodes(feature.Level, "fra-1", "ams-1", "syd-1")
-		shared.Claim(function, &perigee.Home{Node: "fra-1", Number: claimNumber(nil, newGroupID(1), 1)})
+		shared.Claim(function, &perigee.Primary{Node: "fra-1", Number: claimNumber(nil, newGroupID(1), 1)})
 		tt.cell.Anchor = "fra-1"
 		shared.AddCell(function, tt.cell)
 		m.Placement.Residency, m.Replication = strings.Fields(tt.residency), tt.replication

@@ -20,7 +20,7 @@ func (s *Service) Cells() *CellService { return s.cells }
 func (s *CellService) routes() map[string]PeerHandler {
 	return map[string]PeerHandler{
 		"POST /state/new-cell/{function}":    s.serveNewCell,
-		"POST /state/birth-cell/{function}":  s.serveBirthCell,
+		"POST /state/birth-cell/{function}":  s.serveDirectory,
 		"POST /state/found-cell/{function}":  s.serveFoundCell,
 		"POST /state/retire-cell/{function}": s.serveRetireCell,
 		"POST /state/unused-cell/{function}": s.serveUnusedCell,

@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
-// Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
-// serve it. The Home is nil if the function has no state.
-func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
+// Primary returns the primary of a function's state according to the cluster's records. The error says why that node cannot
+// serve it. The Primary is nil if the function has no state.
+func (key Key) Primary(v *perigee.View) (*perigee.Primary, error) {
 	if !key.isReady(v) {
 		return nil, fmt.Errorf("%s has no cell %d: `perigee objects cells %[1]s` lists its cells", key.Function, key.Cell)
 	}
@@ -44,7 +44,7 @@ func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
 // longer known, so only its primary and its standby are allowed.
 func (key Key) Allows(v *perigee.View, node perigee.NodeClaims) error {
 	alternative := "an allowed node"
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if h != nil {
 		alternative = string(h.Node)
 	}
@@ -60,8 +60,8 @@ func (key Key) Allows(v *perigee.View, node perigee.NodeClaims) error {
 	return nil
 }
 
-// LatestHome returns the Home record with the highest number, or nil if the function has no state.
-func (key Key) LatestHome(v *perigee.View) *perigee.Home {
+// LatestPrimary returns the Primary record with the highest number, or nil if the function has no state.
+func (key Key) LatestPrimary(v *perigee.View) *perigee.Primary {
 	if claims := key.claims(v); len(claims) > 0 {
 		return claims[0]
 	}
@@ -106,7 +106,7 @@ func mayStoreOn(v *perigee.View, key Key, id perigee.NodeID) (rule string, ok bo
 	return "", true
 }
 
-// The highest Home.Number wins. A primary composes it of three parts:
+// The highest Primary.Number wins. A primary composes it of three parts:
 //
 //	generation (20 bits)  rises when a conversion, promotion or restore creates a new group
 //	random     (20 bits)  separates groups that were founded on both sides of a network partition; see outweighs
@@ -118,7 +118,7 @@ const (
 	groupIDRandomBits = 20
 )
 
-// GenerationLimit is the first generation that does not fit into a Home number.
+// GenerationLimit is the first generation that does not fit into a Primary number.
 const GenerationLimit = 1 << (64 - groupIDRandomBits - raftTermBits)
 
 func newGroupID(generation uint64) uint64 {
@@ -130,7 +130,7 @@ func newGroupID(generation uint64) uint64 {
 const maxClaimTerm = 1 << (raftTermBits - 1)
 
 // claimNumber returns the number with which the leader of a term announces itself. latest may be nil.
-func claimNumber(latest *perigee.Home, group, term uint64) uint64 {
+func claimNumber(latest *perigee.Primary, group, term uint64) uint64 {
 	number := group<<raftTermBits | min(term, maxClaimTerm)
 	if term >= maxClaimTerm && latest != nil && IDOf(latest) == group {
 		return max(number, numberAfter(latest))
@@ -139,24 +139,24 @@ func claimNumber(latest *perigee.Home, group, term uint64) uint64 {
 }
 
 // numberAfter returns the next number within the group of h.
-func numberAfter(h *perigee.Home) uint64 { return min(h.Number+1, (IDOf(h)+1)<<raftTermBits-1) }
+func numberAfter(h *perigee.Primary) uint64 { return min(h.Number+1, (IDOf(h)+1)<<raftTermBits-1) }
 
-// IDOf returns the ID of the Raft group that a Home record names.
-func IDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
+// IDOf returns the ID of the Raft group that a Primary record names.
+func IDOf(h *perigee.Primary) uint64 { return h.Number >> raftTermBits }
 
 // GenerationOf returns the generation in the ID of a Raft group.
 func GenerationOf(id uint64) uint64 { return id >> groupIDRandomBits }
 
-// IsLegacyHome reports whether a Home record was written by a release that stored state in embedded NATS.
-func IsLegacyHome(h *perigee.Home) bool { return IDOf(h)>>groupIDRandomBits == 0 }
+// IsLegacyPrimary reports whether a Primary record was written by a release that stored state in embedded NATS.
+func IsLegacyPrimary(h *perigee.Primary) bool { return IDOf(h)>>groupIDRandomBits == 0 }
 
 // NextGeneration returns a Raft group generation higher than that of h, which may be nil. The result also exceeds the
 // version numbers in ETags that an earlier release issued.
-func NextGeneration(h *perigee.Home) uint64 {
+func NextGeneration(h *perigee.Primary) uint64 {
 	switch {
 	case h == nil:
 		return 1
-	case IsLegacyHome(h):
+	case IsLegacyPrimary(h):
 		return h.Number + 1
 	}
 	return IDOf(h)>>groupIDRandomBits + 1
@@ -164,7 +164,7 @@ func NextGeneration(h *perigee.Home) uint64 {
 
 // isSuperseded reports whether a newer Raft group has replaced that of a replica.
 func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) bool {
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if key.Cell != 0 {
 		return key.isFenced(v, status.Group) || (h != nil && IDOf(h) > status.Group)
 	}
@@ -184,7 +184,7 @@ func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) 
 // before it records the revision, so this only happens in a cluster that was restored from a backup.
 func AwaitsRestore(v *perigee.View, function string) bool {
 	fn := v.Desired.Functions[function]
-	if fn == nil || len(v.Desired.Homes[function]) > 0 || lastDeletedGroup(v, function) != 0 { // a restore keeps no markers
+	if fn == nil || len(v.Desired.Primaries[function]) > 0 || lastDeletedGroup(v, function) != 0 { // a restore keeps no markers
 		return false
 	}
 
@@ -194,10 +194,10 @@ func AwaitsRestore(v *perigee.View, function string) bool {
 
 // Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
 func (key Key) Lost(v *perigee.View) bool {
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	return h != nil && primaryAndStandbyRemoved(v, h)
 }
 
-func primaryAndStandbyRemoved(v *perigee.View, h *perigee.Home) bool {
+func primaryAndStandbyRemoved(v *perigee.View, h *perigee.Primary) bool {
 	return v.Desired.Revoked[h.Node] && (h.Standby == "" || v.Desired.Revoked[h.Standby])
 }

@@ -15,7 +15,7 @@ import (
 //
 //  1. The primary commits store.CloseOp. That fails if a write has come first, and makes every later write fail, so no View,
 //     however outdated, can lose data.
-//  2. Any leader of the closed group publishes a marker: a Home record with ClosedAt, which replaces the group's claims.
+//  2. Any leader of the closed group publishes a marker: a Primary record with ClosedAt, which replaces the group's claims.
 //  3. Each node deletes the replica that a marker names, whenever it learns of that marker. It only sets older groups aside.
 //
 // The next function with that name gets a later generation; see reuse.go.
@@ -64,7 +64,7 @@ func (s *Service) mayClose(v *perigee.View, g *replica.Group) bool {
 		return false
 	}
 
-	h, status := key.LatestHome(v), g.Status()
+	h, status := key.LatestPrimary(v), g.Status()
 	if h == nil || IDOf(h) != status.Group {
 		return false
 	}
@@ -81,7 +81,7 @@ func (s *Service) mayClose(v *perigee.View, g *replica.Group) bool {
 }
 
 // isLastMember reports whether the nodes of all other members were removed. The group of a removed function gets no new ones.
-func isLastMember(v *perigee.View, h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
+func isLastMember(v *perigee.View, h *perigee.Primary, status replica.Status, self perigee.NodeID) bool {
 	remains := func(m replica.Member) bool { return m.Node != self && !v.Desired.Revoked[m.Node] }
 	return len(status.Members) > 1 && namesOnlyMembers(h, status) && !slices.ContainsFunc(status.Members, remains)
 }
@@ -108,7 +108,7 @@ func isEmpty(g *replica.Group) bool {
 // closeGroup is step 1. The last member of a group promotes itself instead, and a later pass closes the new group.
 func (s *Service) closeGroup(ctx context.Context, g *replica.Group) error {
 	v, key := s.cfg.View(), KeyOf(g)
-	if h := key.LatestHome(v); h != nil && !g.Status().IsLeader && isLastMember(v, h, g.Status(), s.cfg.Self.ID) {
+	if h := key.LatestPrimary(v); h != nil && !g.Status().IsLeader && isLastMember(v, h, g.Status(), s.cfg.Self.ID) {
 		return s.Promote(ctx, key, false)
 	}
 
@@ -122,7 +122,7 @@ func (s *Service) closeGroup(ctx context.Context, g *replica.Group) error {
 
 // startMarking is step 2.
 func (s *Service) startMarking(key Key, status replica.Status) {
-	marker := perigee.Home{Number: (status.Group+1)<<raftTermBits - 1, ClosedAt: status.Settings.ClosedAt}
+	marker := perigee.Primary{Number: (status.Group+1)<<raftTermBits - 1, ClosedAt: status.Settings.ClosedAt}
 
 	// A node that was down may still have cells, and the records that tell it to delete them are about to be replaced.
 	if below := max(deletedBelow(status.Settings.Cells), cellsDeletedBelow(s.cfg.View(), key.Function)); below > 0 {
@@ -138,7 +138,7 @@ func (s *Service) startMarking(key Key, status replica.Status) {
 
 // IsGone reports whether a function's groups were deleted, and its name has not been used since.
 func (key Key) IsGone(v *perigee.View) bool {
-	return lastDeletedGroup(v, key.Function) != 0 && LatestHome(v, key.Function) == nil && v.Desired.Functions[key.Function] == nil
+	return lastDeletedGroup(v, key.Function) != 0 && LatestPrimary(v, key.Function) == nil && v.Desired.Functions[key.Function] == nil
 }
 
 // closedAt returns the log index at which the Raft group with an ID has closed, or 0 if no marker names it.
@@ -186,7 +186,7 @@ func (s *Service) deleteReplica(g *replica.Group) {
 	key := KeyOf(g)
 	s.claimErrors.Delete(key)
 	s.reportedMoves.Delete(key.String())
-	if key.LatestHome(s.cfg.View()) == nil {
+	if key.LatestPrimary(s.cfg.View()) == nil {
 		s.claiming.Delete(key)
 	}
 }

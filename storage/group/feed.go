@@ -288,7 +288,7 @@ func (r *reader) Write(p []byte) (int, error) {
 func (s *Service) leadingReplica(function string) (*replica.Group, error) {
 	v := s.cfg.View()
 	g := s.ReplicaOf(v, function)
-	if g == nil || !g.Reads() || leadsDespiteLaterLeader(LatestHome(v, function), g, s.cfg.Self.ID) {
+	if g == nil || !g.Reads() || leadsDespiteLaterLeader(LatestPrimary(v, function), g, s.cfg.Self.ID) {
 		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 	}
 	return g, s.checkReadReplica(v, function, s.cfg.Self)

@@ -220,7 +220,7 @@ func (p memberPlanner) layoutAround(primary placement.PrimaryNode) (layout place
 // QuorumPeer returns the replica that a function's primary most likely waits for, or "".
 func (s *Service) QuorumPeer(function string) (nearest perigee.NodeID) {
 	v := s.cfg.View()
-	h, g := LatestHome(v, function), s.ReplicaOf(v, function)
+	h, g := LatestPrimary(v, function), s.ReplicaOf(v, function)
 	if h == nil {
 		return ""
 	}

@@ -167,7 +167,7 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 
 // latestElection returns a number that rises whenever a function's state gets a new primary.
 func (s *Service) latestElection(v *perigee.View, key Key) uint64 {
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if h == nil {
 		return 0
 	}

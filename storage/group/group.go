@@ -3,7 +3,7 @@
 // registers a Kind whose handlers run on the primary.
 //
 // A function has one database (package store), which one Raft group (package replica) replicates among the nodes that
-// the function's placement allows. The leader is called the primary. It announces itself in a Home record,
+// the function's placement allows. The leader is called the primary. It announces itself in a Primary record,
 // which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
 //
 // That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
@@ -17,7 +17,7 @@
 // Writes beyond the capacity of a group wait or are refused before they are sent (admission.go).
 //
 // Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).
-// The paths, the headers and the layout of Home.Number (claim.go) are shared with released versions. Data in the format
+// The paths, the headers and the layout of Primary.Number (claim.go) are shared with released versions. Data in the format
 // of an earlier release is reached only through the Legacy interface.
 //
 // New starts nothing. The replicas start with the first call or with Run. Close ends them and all background jobs.
@@ -51,10 +51,10 @@ type Config struct {
 	Bulk    func(perigee.NodeID) http.RoundTripper         // like Control, for large transfers
 	Peer    func(*http.Request) (perigee.NodeClaims, bool) // returns the node that sent a request
 
-	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
+	// Claim publishes a Primary record for this node, and returns once the record is on disk and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
 	// ClaimCell is Claim for the groups of a function with further cells. Without it, no cell can be created.
-	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Home) error
+	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Primary) error
 	Full      func() error // returns an error while the disk is too full for new data
 
 	// Fallback returns the manifest of the previous revision while that revision still serves, or else nil. The function
@@ -171,7 +171,7 @@ func (s *Service) found(ctx context.Context, function string, generation func(*p
 	}
 	defer s.founding.Delete(function)
 
-	if len(s.cfg.View().Desired.Homes[function]) > 0 {
+	if len(s.cfg.View().Desired.Primaries[function]) > 0 {
 		return nil
 	}
 	st, err := s.AwaitStorage(ctx)
@@ -205,7 +205,7 @@ func (s *Service) found(ctx context.Context, function string, generation func(*p
 
 	// A canceled Claim might still take effect.
 	if err = s.announceOnceLeader(context.WithoutCancel(ctx), Main(function)); err != nil {
-		if g := st.Replicas.Group(function); g != nil && LatestHome(s.cfg.View(), function) == nil {
+		if g := st.Replicas.Group(function); g != nil && LatestPrimary(s.cfg.View(), function) == nil {
 			g.Delete()
 		}
 	}

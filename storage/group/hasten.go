@@ -30,7 +30,7 @@ func (s *Service) hastenMembers(key Key) {
 	s.hasten(key)
 
 	v := s.cfg.View()
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if h == nil || h.Standby == "" || h.Standby == s.cfg.Self.ID || s.isVoter(v, key) {
 		return
 	}

@@ -65,8 +65,8 @@ func (key Key) isSelectedBy(filter string) bool {
 
 // Keys returns the groups of all functions in no particular order.
 func Keys(v *perigee.View) []Key {
-	keys := make([]Key, 0, len(v.Desired.Homes))
-	for function := range v.Desired.Homes {
+	keys := make([]Key, 0, len(v.Desired.Primaries))
+	for function := range v.Desired.Primaries {
 		keys = append(keys, Main(function))
 		for _, c := range registryOf(v, function).Ready() {
 			keys = append(keys, Key{function, c.Number})

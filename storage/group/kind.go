@@ -130,8 +130,8 @@ type Legacy interface {
 	Convert(function string)
 	// Serve handles a call to a primary that has no group yet. It answers the call or says why the caller must wait.
 	Serve(c *Call) (*http.Response, error)
-	// Promote is Service.Promote for a node that has no replica. h is the latest Home record.
-	Promote(ctx context.Context, st *Storage, function string, h *perigee.Home, force bool) error
+	// Promote is Service.Promote for a node that has no replica. h is the latest Primary record.
+	Promote(ctx context.Context, st *Storage, function string, h *perigee.Primary, force bool) error
 	// Warning explains why a function's data cannot be converted, or why no data can be read if function is "". It
 	// returns "" if there is no such problem.
 	Warning(function string) string

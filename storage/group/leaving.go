@@ -25,7 +25,7 @@ func (key Key) isFinishing(v *perigee.View, node perigee.NodeClaims) bool {
 	if !key.wasAllowed(v, node) {
 		return false
 	}
-	if h := key.LatestHome(v); h != nil && h.Node == node.ID {
+	if h := key.LatestPrimary(v); h != nil && h.Node == node.ID {
 		return true
 	}
 	fn, p := v.Desired.Functions[key.Function], v.Observed.Nodes[node.ID]

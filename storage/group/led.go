@@ -8,10 +8,10 @@ import (
 )
 
 // Led returns the functions whose state this node serves as the primary, each with the ID of its group. The ID changes when
-// the database is replaced. The result follows the Raft leadership, which the Home record can lag.
+// the database is replaced. The result follows the Raft leadership, which the Primary record can lag.
 func (s *Service) Led() map[string]uint64 {
 	v, led := s.cfg.View(), map[string]uint64{}
-	for function := range v.Desired.Homes {
+	for function := range v.Desired.Primaries {
 		if s.IsUnopened(Main(function)) {
 			continue
 		}
@@ -68,15 +68,15 @@ func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	}
 
 	// Without a replica, the cluster's record counts if the data is not converted yet, or the other process of an upgrade has it.
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if h == nil || h.Node != self.ID {
 		return 0, false
 	}
 	inOtherProcess := st == nil && (s.Upgrading() || s.dirReleased.Load())
-	if !IsLegacyHome(h) && !inOtherProcess {
+	if !IsLegacyPrimary(h) && !inOtherProcess {
 		return 0, false
 	}
-	if _, err := key.Home(v); err != nil {
+	if _, err := key.Primary(v); err != nil {
 		return 0, false
 	}
 	return IDOf(h), true
@@ -116,7 +116,7 @@ func (s *Service) WatchLed(ctx context.Context) <-chan struct{} {
 // LedTracker tells the runner of a kind of trigger which functions to work for. It is not safe for concurrent use.
 type LedTracker struct {
 	Self perigee.NodeID
-	Led  func() map[string]uint64 // Service.Led; if it is nil, the Home records decide
+	Led  func() map[string]uint64 // Service.Led; if it is nil, the Primary records decide
 
 	last map[string]uint64
 }
@@ -129,8 +129,8 @@ func (t *LedTracker) Functions(v *perigee.View) (functions []string) {
 	if t.Led != nil {
 		led = t.Led()
 	} else {
-		for function := range v.Desired.Homes {
-			if h, err := Home(v, function); err == nil && h.Node == t.Self {
+		for function := range v.Desired.Primaries {
+			if h, err := Primary(v, function); err == nil && h.Node == t.Self {
 				led[function] = IDOf(h)
 			}
 		}

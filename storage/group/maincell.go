@@ -11,11 +11,15 @@ import (
 // Most kinds of storage live only in cell 0. These shorthands let them name it by its function. The rules and ReplicaOf also
 // recognize the name of a further cell, which would otherwise pass as a removed function without any rules.
 
-// Home is Key.Home for cell 0.
-func Home(v *perigee.View, function string) (*perigee.Home, error) { return Main(function).Home(v) }
+// Primary is Key.Primary for cell 0.
+func Primary(v *perigee.View, function string) (*perigee.Primary, error) {
+	return Main(function).Primary(v)
+}
 
-// LatestHome is Key.LatestHome for cell 0.
-func LatestHome(v *perigee.View, function string) *perigee.Home { return Main(function).LatestHome(v) }
+// LatestPrimary is Key.LatestPrimary for cell 0.
+func LatestPrimary(v *perigee.View, function string) *perigee.Primary {
+	return Main(function).LatestPrimary(v)
+}
 
 // Allows is Key.Allows for cell 0.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {

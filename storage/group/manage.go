@@ -49,7 +49,7 @@ func (s *Service) mayStop(g *replica.Group) bool {
 		return leader == "" || leader == self
 	}
 
-	h, me := KeyOf(g).LatestHome(v), status.Member(self)
+	h, me := KeyOf(g).LatestPrimary(v), status.Member(self)
 	switch {
 	case h == nil || me == nil:
 		return true
@@ -79,7 +79,7 @@ func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
 // promote makes this node the primary by founding a new group from its copy. A damaged or possibly outdated copy needs
 // force.
 func (s *Service) promote(ctx context.Context, key Key, force bool) error {
-	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
+	self, h := s.cfg.Self.ID, key.LatestPrimary(s.cfg.View())
 	if err := s.checkPromotable(key, h); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
 		}
 	case leadsDespiteLaterLeader(h, g, self):
-		// This replica considers itself the leader, but the Home record names a later leader of the same group.
+		// This replica considers itself the leader, but the Primary record names a later leader of the same group.
 		if !force {
 			return fmt.Errorf("the copy on %s may be outdated, because %s was the primary later: --force promotes it anyway", self, h.Node)
 		}
@@ -139,11 +139,11 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	return nil
 }
 
-// checkPromotable returns an error if the state does not exist, or this node may not store it. h is its latest Home record.
-func (s *Service) checkPromotable(key Key, h *perigee.Home) error {
-	// For a cell without a primary, Home says why, for example that there is no such cell. Its errors about an existing
+// checkPromotable returns an error if the state does not exist, or this node may not store it. h is its latest Primary record.
+func (s *Service) checkPromotable(key Key, h *perigee.Primary) error {
+	// For a cell without a primary, Primary says why, for example that there is no such cell. Its errors about an existing
 	// primary are ignored, because a promotion is meant to replace that node.
-	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {
+	if known, err := key.Primary(s.cfg.View()); known == nil && key.Cell != 0 {
 		return err
 	}
 	if h == nil {
@@ -159,7 +159,7 @@ func (s *Service) checkPromotable(key Key, h *perigee.Home) error {
 
 // nextGeneration returns a generation that supersedes every group of a function that this node knows.
 func (s *Service) nextGeneration(st *Storage, key Key) uint64 {
-	generation := max(NextGeneration(key.LatestHome(s.cfg.View())), firstGeneration(s.cfg.View(), key))
+	generation := max(NextGeneration(key.LatestPrimary(s.cfg.View())), firstGeneration(s.cfg.View(), key))
 	if g := st.Replicas.Group(key.String()); g != nil {
 		return max(generation, generationOf(g.Status().Group)+1)
 	}
@@ -194,7 +194,7 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
 	key := KeyIn(r)
 	v := s.cfg.View()
-	h, g := key.LatestHome(v), s.CellReplica(v, key)
+	h, g := key.LatestPrimary(v), s.CellReplica(v, key)
 	if h == nil || g == nil || h.Node != peer.ID {
 		return respondWithOutcome(r, errors.New("this node is not the standby"))
 	}

@@ -22,7 +22,7 @@ import (
 // stores the new preferred primary, which takes over within moments. If it does not, the previous one is stored again.
 
 const (
-	// announceWait is how long Move waits for the new primary's Home record. The move has succeeded even without one.
+	// announceWait is how long Move waits for the new primary's Primary record. The move has succeeded even without one.
 	announceWait = 5 * time.Second
 	// takeoverWait is how long a node with a current copy may take to become the primary. It allows for a failed transfer.
 	takeoverWait = 30 * time.Second
@@ -254,7 +254,7 @@ func (s *Service) awaitTakeover(ctx context.Context, key Key, to perigee.NodeID)
 	for began, availableAt, followingAt := time.Now(), time.Now(), time.Now(); ; {
 		v := s.cfg.View()
 		leads := s.primaryOf(v, key) == to
-		if h := key.LatestHome(v); leads && h != nil && h.Node == to {
+		if h := key.LatestPrimary(v); leads && h != nil && h.Node == to {
 			return nil
 		}
 		if leads = leads || (s.CellReplica(v, key) == nil && s.leadsUnannounced(ctx, key, to)); !leads {

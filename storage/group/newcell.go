@@ -50,7 +50,7 @@ func (r cellRequest) matches(c perigee.Cell) bool {
 // EnsureCell returns the cell for a jurisdiction's objects at an anchor, and creates it if necessary. A new cell has all its
 // members and is in this node's View. It works on any node. A creation that has begun continues after an error.
 func (s *CellService) EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (Key, error) {
-	if key, ok := CellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
+	if key, ok := CellAt(s.cfg.View(), function, anchor, j); ok && key.LatestPrimary(s.cfg.View()) != nil {
 		return key, checkDirectory(s.cfg.View(), function, j)
 	}
 	var key Key
@@ -80,7 +80,7 @@ func (s *CellService) requestCell(ctx context.Context, function, path string, lo
 	}
 	key := KeyNamed(string(name))
 	for began := time.Now(); ; {
-		_, err := key.Home(s.cfg.View())
+		_, err := key.Primary(s.cfg.View())
 		if err == nil || time.Since(began) > failoverWait || !backoff.Sleep(ctx, leaderPollInterval) {
 			return key, err
 		}

@@ -22,7 +22,7 @@ const unreachableMemberTimeout = time.Minute
 // planMembers chooses the members and the leader of a function's Raft group.
 func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 	v := s.cfg.View()
-	if h := key.LatestHome(v); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
+	if h := key.LatestPrimary(v); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
 		return replica.Target{WaitForLearner: !s.replicatesAsync(v, key, status)}
 	}
 	anchor, region, _ := anchorOf(v, key, status.Settings)

@@ -69,9 +69,9 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		return s.serveWithoutReplica(v, c)
 	}
 
-	// This replica may still lead although the Home record, which announces the primary, names a later leader. It then
+	// This replica may still lead although the Primary record, which announces the primary, names a later leader. It then
 	// serves nothing until checkRivals has compared the copies.
-	if h := key.LatestHome(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
+	if h := key.LatestPrimary(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
 		return nil, &retryError{text: replacedPrimaryText(key, s.cfg.Self.ID, h), primary: h.Node}
 	}
 
@@ -130,11 +130,11 @@ func PositionOf(db interface {
 
 // serveWithoutReplica handles a call to the supposed primary when it has no replica.
 func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response, error) {
-	h := c.Key().LatestHome(v)
+	h := c.Key().LatestPrimary(v)
 	if h == nil || h.Node != s.cfg.Self.ID {
 		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Key())
 	}
-	if c.Cell != 0 || (!IsLegacyHome(h) && !s.legacy.Pending()) {
+	if c.Cell != 0 || (!IsLegacyPrimary(h) && !s.legacy.Pending()) {
 		if h.Standby == "" && s.hasDamagedCopy(c.Key()) {
 			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Key(), h.Node))
 		}

@@ -244,7 +244,7 @@ func (r *reader) latestConfirmation() (db localCopy, asked instant, ok bool) {
 		return nil, asked, false
 	}
 	group, applied := r.copy.Progress()
-	if h := LatestHome(r.cfg.View(), r.function); h == nil || IDOf(h) > group { // a promotion or restore has replaced it
+	if h := LatestPrimary(r.cfg.View(), r.function); h == nil || IDOf(h) > group { // a promotion or restore has replaced it
 		return r.copy, asked, false
 	}
 	for _, c := range slices.Backward(r.confirmations) {

@@ -84,11 +84,11 @@ func (r Replication) String() string {
 // Replication asks the primary of a function's state how it is replicated.
 func (s *Service) Replication(ctx context.Context, key Key) (Replication, error) {
 	v := s.cfg.View()
-	h, err := key.Home(v)
+	h, err := key.Primary(v)
 	if h == nil {
 		return Replication{}, err
 	}
-	if IsLegacyHome(h) {
+	if IsLegacyPrimary(h) {
 		return legacyReplication(v, key.Function, h), nil
 	}
 	primary := s.primaryOf(v, key)
@@ -112,7 +112,7 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 }
 
 // legacyReplication describes buckets that have not been converted yet. Nothing replicates them.
-func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replication {
+func legacyReplication(v *perigee.View, function string, h *perigee.Primary) Replication {
 	r := Replication{
 		Guarantee: GuaranteeSingle,
 		Primary:   h.Node,

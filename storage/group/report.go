@@ -118,7 +118,7 @@ func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []st
 		if g == nil || !key.isSelectedBy(function) {
 			continue
 		}
-		if g.Status().IsLeader && claimIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
+		if g.Status().IsLeader && claimIsOutdated(key.LatestPrimary(v), g.Status(), s.cfg.Self.ID) {
 			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, key, err))
 		}
 	}
@@ -133,7 +133,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 
 	// h is the cluster's record of the primary, or nil if there is no state. g is the local replica, or nil if that is
 	// missing or superseded. Legacy state is in an earlier release's embedded NATS, and has to be converted.
-	self, h, g := s.cfg.Self.ID, key.LatestHome(v), s.CellReplica(v, key)
+	self, h, g := s.cfg.Self.ID, key.LatestPrimary(v), s.CellReplica(v, key)
 	conversionWarning := s.legacy.Warning(key.String())
 	r.Lost = s.LostHere(key)
 
@@ -148,7 +148,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 		r.Warning = conversionWarning
 	case r.Lost && s.hasDamagedCopy(key):
 		r.Warning = damagedCopyText(key, self)
-	case h.Node == self && !IsLegacyHome(h) && opened:
+	case h.Node == self && !IsLegacyPrimary(h) && opened:
 		r.Warning = s.missingPrimaryCopyText(v, key, h)
 
 		// The damaged copy matters only if it may have writes that the standby lacks.
@@ -223,7 +223,7 @@ func (s *Service) serveReport(r *http.Request, _ perigee.NodeClaims) (*http.Resp
 
 // LegacyReplication describes state that is still in the format of an earlier release. It returns nil for other state.
 func LegacyReplication(v *perigee.View, function string) *Replication {
-	if h := LatestHome(v, function); h != nil && IsLegacyHome(h) {
+	if h := LatestPrimary(v, function); h != nil && IsLegacyPrimary(h) {
 		return new(legacyReplication(v, function, h))
 	}
 	return nil
@@ -233,8 +233,8 @@ func LegacyReplication(v *perigee.View, function string) *Replication {
 // damaged.
 func (s *Service) LostHere(key Key) bool {
 	v := s.cfg.View()
-	h := key.LatestHome(v)
-	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) {
+	h := key.LatestPrimary(v)
+	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyPrimary(h) {
 		return false
 	}
 	if hasStandby := h.Standby != "" && !v.Desired.Revoked[h.Standby]; hasStandby {
@@ -258,12 +258,12 @@ func (s *Service) hasDamagedCopy(key Key) bool {
 
 // standbyMayBeBehind reports whether this node, a primary without a usable copy, may have acknowledged writes that its standby
 // lacks. An asynchronous standby can always lack the last ones.
-func (s *Service) standbyMayBeBehind(v *perigee.View, key Key, h *perigee.Home) bool {
+func (s *Service) standbyMayBeBehind(v *perigee.View, key Key, h *perigee.Primary) bool {
 	return h.Standby != "" && (replica.IsAhead(s.cfg.Dir, key.String(), IDOf(h)) || s.replicatesAsync(v, key, replica.Status{}))
 }
 
 // missingPrimaryCopyText explains why this node, the primary in h, has no replica, and what happens next.
-func (s *Service) missingPrimaryCopyText(v *perigee.View, key Key, h *perigee.Home) string {
+func (s *Service) missingPrimaryCopyText(v *perigee.View, key Key, h *perigee.Primary) string {
 	text, behind := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy", h.Node, key), s.standbyMayBeBehind(v, key, h)
 	switch {
 	case behind && s.hasDamagedCopy(key):
@@ -285,7 +285,7 @@ func (s *Service) repairs(v *perigee.View, st *Storage, function string) []repli
 	}
 	return slices.DeleteFunc(st.Replicas.Repairs(), func(r replica.Repair) bool {
 		key := KeyNamed(r.Name)
-		h := key.LatestHome(v)
+		h := key.LatestPrimary(v)
 		if !key.isSelectedBy(function) || h == nil {
 			return true
 		}

@@ -163,10 +163,10 @@ func lacksCode(v *perigee.View, function string, leader, node perigee.NodeID) bo
 	return isLoadedOn(leader) && !isLoadedOn(node)
 }
 
-// MayLeadCell reports whether this node is a member of a group. The Home record answers for a process that
+// MayLeadCell reports whether this node is a member of a group. The Primary record answers for a process that
 // has not opened its replicas yet.
 func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
-	h, self := key.LatestHome(v), s.cfg.Self
+	h, self := key.LatestPrimary(v), s.cfg.Self
 	if h == nil {
 		return false
 	}

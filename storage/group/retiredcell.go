@@ -49,7 +49,7 @@ func hasHadCells(v *perigee.View, function string) bool {
 	return HasCells(v, function) || len(RetiredCells(v, function)) > 0
 }
 
-// IsDormant reports whether a cell has retired, or is being created. CellService.EnsureBirthCell puts it into service.
+// IsDormant reports whether a cell has retired, or is being created. CellService.EnsureDirectory puts it into service.
 func (key Key) IsDormant(v *perigee.View) bool {
 	entry, _ := key.entry(v)
 	return entry.Pending
@@ -120,7 +120,7 @@ func (s *CellService) retireAsPrimary(ctx context.Context, key Key, group uint64
 		if !ok || entry.Pending || entry.Group > group { // this is a repeat, or the function was restored
 			return nil, nil
 		}
-		if h := key.LatestHome(s.cfg.View()); h == nil || IDOf(h) != group || h.Node != leader {
+		if h := key.LatestPrimary(s.cfg.View()); h == nil || IDOf(h) != group || h.Node != leader {
 			return nil, Errorf(http.StatusConflict, "the copy of %s on %s is not the one in service", key, leader)
 		}
 		return withRetired(registry, entry, group), nil
@@ -168,7 +168,7 @@ func isVacantPredecessor(v *perigee.View, stored replica.Stored) (vacant bool) {
 // closedGroups returns Report.RetiredCells for a filter of Service.Report.
 func closedGroups(v *perigee.View, filter string) map[string]uint64 {
 	groups := map[string]uint64{}
-	for function := range v.Desired.Homes {
+	for function := range v.Desired.Primaries {
 		for _, c := range registryOf(v, function).All() {
 			if key := (Key{function, c.Number}); isRetired(c) && key.isSelectedBy(filter) {
 				groups[key.String()] = c.Group - 1

@@ -19,7 +19,7 @@ import (
 const (
 	// reservationTime exceeds the longest deploy, including its release command.
 	reservationTime = 2 * time.Hour
-	// substituteDelay lets the Home record of a deploy's own group arrive.
+	// substituteDelay lets the Primary record of a deploy's own group arrive.
 	substituteDelay = 5 * time.Second
 )
 
@@ -74,7 +74,7 @@ func (r *reservations) endClosing(function string) {
 // KeepForDeploy prevents the deletion of the group that a removed function has left. If that has begun, it waits until the
 // function has no primary.
 func (s *Service) KeepForDeploy(ctx context.Context, function string) {
-	if v := s.cfg.View(); v.Desired.Functions[function] != nil || LatestHome(v, function) == nil {
+	if v := s.cfg.View(); v.Desired.Functions[function] != nil || LatestPrimary(v, function) == nil {
 		return
 	}
 
@@ -119,7 +119,7 @@ func firstGeneration(v *perigee.View, key Key) uint64 {
 func (r *reconciler) foundSubstitutes(v *perigee.View, now time.Time) {
 	waiting := map[string]time.Time{}
 	for function, fn := range v.Desired.Functions {
-		lacksGroup := lastDeletedGroup(v, function) != 0 && LatestHome(v, function) == nil && fn.Live.Manifest.KeepsState()
+		lacksGroup := lastDeletedGroup(v, function) != 0 && LatestPrimary(v, function) == nil && fn.Live.Manifest.KeepsState()
 		if !lacksGroup || substituteFounder(v, function) != r.cfg.Self.ID {
 			continue
 		}

@@ -22,14 +22,14 @@ func leadershipTerm(status replica.Status) uint64 {
 	return status.Term
 }
 
-// leadsDespiteLaterLeader reports whether a replica leads although the Home record h names a later leader of its group.
+// leadsDespiteLaterLeader reports whether a replica leads although the Primary record h names a later leader of its group.
 // Such a leader serves nothing until checkRivals has cleared it.
-func leadsDespiteLaterLeader(h *perigee.Home, g *replica.Group, self perigee.NodeID) bool {
+func leadsDespiteLaterLeader(h *perigee.Primary, g *replica.Group, self perigee.NodeID) bool {
 	namesAnotherNode := h != nil && h.Node != self
 	return namesAnotherNode && g.Reads() && namesLaterLeader(h, g.Status())
 }
 
-func namesLaterLeader(h *perigee.Home, status replica.Status) bool {
+func namesLaterLeader(h *perigee.Primary, status replica.Status) bool {
 	term := leadershipTerm(status)
 	if term >= maxClaimTerm && status.Voters() > 1 { // the number says nothing, but a majority confirms each request
 		return false
@@ -37,9 +37,9 @@ func namesLaterLeader(h *perigee.Home, status replica.Status) bool {
 	return IDOf(h) == status.Group && h.Number >= status.Group<<raftTermBits|min(term, maxClaimTerm)
 }
 
-// checkRivals returns nil if the nodes that a Home record names have no copy that is more current than g. If one has, g is
+// checkRivals returns nil if the nodes that a Primary record names have no copy that is more current than g. If one has, g is
 // set aside. A majority of several voters needs no answer from them.
-func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.Home) error {
+func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.Primary) error {
 	for _, node := range []perigee.NodeID{h.Node, h.Standby} {
 		if node == "" || node == s.cfg.Self.ID {
 			continue
@@ -52,13 +52,13 @@ func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.
 	return nil
 }
 
-// namesOnlyMembers reports whether a replica knows the nodes in a Home record as members. If not, it may have been removed
+// namesOnlyMembers reports whether a replica knows the nodes in a Primary record as members. If not, it may have been removed
 // while it was away, and must not take over.
-func namesOnlyMembers(h *perigee.Home, status replica.Status) bool {
+func namesOnlyMembers(h *perigee.Primary, status replica.Status) bool {
 	return status.Member(h.Node) != nil && (h.Standby == "" || status.Member(h.Standby) != nil)
 }
 
-func replacedPrimaryText(key Key, self perigee.NodeID, h *perigee.Home) string {
+func replacedPrimaryText(key Key, self perigee.NodeID, h *perigee.Primary) string {
 	return fmt.Sprintf("%s does not serve its copy of the state of %s, which may be outdated because %s was the primary later: start or reconnect %[3]s, or if it is lost, accept this copy with `perigee state promote %[2]s --at %[1]s --force`",
 		self, key, h.Node)
 }

@@ -42,7 +42,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
-		h, primaryErr := key.Home(v)
+		h, primaryErr := key.Primary(v)
 		if h == nil && key.awaitNewCell(r.Context(), began, delay) {
 			continue
 		}
@@ -116,7 +116,7 @@ func (key Key) awaitNewCell(ctx context.Context, began time.Time, pause time.Dur
 // reports it.
 func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 	if g := s.CellReplica(v, key); g != nil {
-		if h := key.LatestHome(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
+		if h := key.LatestPrimary(v); leadsDespiteLaterLeader(h, g, s.cfg.Self.ID) {
 			return h.Node
 		}
 		if g.Reads() {
@@ -126,7 +126,7 @@ func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 			return leader
 		}
 	}
-	if h := key.LatestHome(v); h != nil {
+	if h := key.LatestPrimary(v); h != nil {
 		if successor, ok := s.successors.Load(key); ok && h.Node == s.cfg.Self.ID {
 			return successor.(perigee.NodeID)
 		}
@@ -138,10 +138,10 @@ func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 	return ""
 }
 
-// mayHaveMissedSuccessor reports whether a Home record may name this node only because its disk has no room for a later one.
+// mayHaveMissedSuccessor reports whether a Primary record may name this node only because its disk has no room for a later one.
 // Its replica was replaced for the same reason.
-func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Home) bool {
-	if h.Node != s.cfg.Self.ID || h.Standby == "" || IsLegacyHome(h) {
+func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Primary) bool {
+	if h.Node != s.cfg.Self.ID || h.Standby == "" || IsLegacyPrimary(h) {
 		return false
 	}
 
@@ -153,7 +153,7 @@ func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Home) bool {
 // retryTimeLimit returns how long a request is worth repeating after a failure.
 func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	v := s.cfg.View()
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	if h == nil || primaryAndStandbyRemoved(v, h) {
 		return 0
 	}
@@ -208,7 +208,7 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed {
 		return nil
 	}
-	if s.checkRestore(v, g, c) != nil || leadsDespiteLaterLeader(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
+	if s.checkRestore(v, g, c) != nil || leadsDespiteLaterLeader(c.Key().LatestPrimary(v), g, s.cfg.Self.ID) {
 		return nil
 	}
 
@@ -271,7 +271,7 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 	s.hasten(key)
 	for began := time.Now(); ; {
 		v := s.cfg.View()
-		h, primaryErr := key.Home(v)
+		h, primaryErr := key.Primary(v)
 		primary := s.primaryOf(v, key)
 		switch {
 		case h == nil && key.awaitNewCell(ctx, began, maxRetryPause):

@@ -17,14 +17,14 @@ import (
 )
 
 // viewWithPrimary returns the View of a node that knows a function's primary, but has not heard from any peer.
-func viewWithPrimary(h *perigee.Home) func() *perigee.View {
-	v := &perigee.View{Desired: &perigee.Desired{Homes: map[string][]*perigee.Home{function: {h}}}, Observed: &perigee.Observed{}}
+func viewWithPrimary(h *perigee.Primary) func() *perigee.View {
+	v := &perigee.View{Desired: &perigee.Desired{Primaries: map[string][]*perigee.Primary{function: {h}}}, Observed: &perigee.Observed{}}
 	return func() *perigee.View { return v }
 }
 
 // The new process of an upgrade knows the primary from the records before it has heard from any peer.
 func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *testing.T) {
-	view := viewWithPrimary(&perigee.Home{Node: "ams-1", Standby: "fra-1", Number: claimNumber(nil, newGroupID(1), 2)})
+	view := viewWithPrimary(&perigee.Primary{Node: "ams-1", Standby: "fra-1", Number: claimNumber(nil, newGroupID(1), 2)})
 	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }, Upgrading: func() bool { return true }})
 	defer s.Close()
 	if limit := s.retryTimeLimit(Main(function), &retryError{unreachable: true}); limit != failoverWait {
@@ -33,7 +33,7 @@ func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *tes
 }
 
 func TestForwardedCallCountsAsTrafficEvenIfItsKindBuildsAnotherRequest(t *testing.T) {
-	view := viewWithPrimary(&perigee.Home{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)})
+	view := viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)})
 	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }})
 	defer s.Close()
 	kind, want := &Kind{Forward: func(_, _ *http.Request) {}}, placement.StateOperation{Region: "syd", Trip: true}
@@ -64,7 +64,7 @@ func TestOnlyRepeatableCallIsResentAfterLostResponse(t *testing.T) {
 			return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
 		})
 		s := New(Config{
-			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Home{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
+			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
 			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
 			Upgrading: func() bool { return true }, // for the longest retry limit
 		})
@@ -97,7 +97,7 @@ func TestCallIsRepeatedAfterElectionEvenIfItHasWaitedLong(t *testing.T) {
 		group := newGroupID(1)
 		var view atomic.Pointer[perigee.View]
 		elect := func(term uint64) {
-			v := viewWithPrimary(&perigee.Home{Node: "ams-1", Number: claimNumber(nil, group, term)})()
+			v := viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, group, term)})()
 			v.Observed.Nodes = map[perigee.NodeID]*perigee.Peer{"ams-1": {NodeClaims: claims("ams-1"), State: perigee.NodeAlive}}
 			view.Store(v)
 		}
@@ -140,7 +140,7 @@ func TestCallThatWaitedForAnUpgradeSurvivesTheChangeOfConnection(t *testing.T) {
 			return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
 		})
 		s := New(Config{
-			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Home{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
+			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
 			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
 		})
 		defer s.Close()

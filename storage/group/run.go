@@ -171,7 +171,7 @@ func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 // checkGroup compares a replica with the cluster's records, and starts the job that brings them into agreement.
 func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
 	key, status := KeyOf(g), g.Status()
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	isRecordedPrimary := h != nil && h.Node == r.cfg.Self.ID
 
 	switch {
@@ -235,8 +235,8 @@ func (r *reconciler) startAnnouncement(key Key, g *replica.Group) {
 	})
 }
 
-// standbyOf returns the member to name as the standby in the Home record. It keeps the current standby if possible.
-func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (standby perigee.NodeID) {
+// standbyOf returns the member to name as the standby in the Primary record. It keeps the current standby if possible.
+func standbyOf(h *perigee.Primary, status replica.Status, self perigee.NodeID) (standby perigee.NodeID) {
 	best := 0
 	for _, m := range status.Members {
 		named, score := h != nil && h.Standby == m.Node && IDOf(h) == status.Group, 0
@@ -258,17 +258,17 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 	return standby
 }
 
-func claimIsOutdated(h *perigee.Home, status replica.Status, self perigee.NodeID) bool {
+func claimIsOutdated(h *perigee.Primary, status replica.Status, self perigee.NodeID) bool {
 	if h == nil || h.Node != self || IDOf(h) != status.Group {
 		return h == nil || IDOf(h) <= status.Group
 	}
 	return h.Standby != standbyOf(h, status, self) || versionOf(h.Cells) < versionOf(status.Settings.Cells)
 }
 
-// announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
+// announcePrimary publishes a Primary record that names this node as the primary, if it leads the Raft group and the View
 // does not show that yet. Report shows a failure.
 func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err error) {
-	status, h, self := g.Status(), KeyOf(g).LatestHome(s.cfg.View()), s.cfg.Self.ID
+	status, h, self := g.Status(), KeyOf(g).LatestPrimary(s.cfg.View()), s.cfg.Self.ID
 	if s.cfg.Claim == nil || !status.IsLeader || !claimIsOutdated(h, status, self) {
 		return nil
 	}
@@ -300,13 +300,13 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 	return err
 }
 
-// claim publishes a Home record.
+// claim publishes a Primary record.
 func (s *Service) claim(ctx context.Context, g *replica.Group, number uint64, standby perigee.NodeID) error {
 	key := KeyOf(g)
 	lock, _ := s.claiming.LoadOrStore(key, &sync.Mutex{})
 	lock.(*sync.Mutex).Lock() // a node's last record wins, so it must have the latest registry
 	defer lock.(*sync.Mutex).Unlock()
-	if h := key.LatestHome(s.cfg.View()); h != nil && h.Node == s.cfg.Self.ID && IDOf(h) > g.Status().Group {
+	if h := key.LatestPrimary(s.cfg.View()); h != nil && h.Node == s.cfg.Self.ID && IDOf(h) > g.Status().Group {
 		return nil // this node has replaced the group in the meantime
 	}
 	switch registry := g.Status().Settings.Cells; {
@@ -315,7 +315,7 @@ func (s *Service) claim(ctx context.Context, g *replica.Group, number uint64, st
 	case s.cfg.ClaimCell == nil:
 		return errors.New("the state service is configured without cells")
 	default:
-		return s.cfg.ClaimCell(ctx, perigee.CellKey(key), perigee.Home{Number: number, Standby: standby, Cells: registry})
+		return s.cfg.ClaimCell(ctx, perigee.CellKey(key), perigee.Primary{Number: number, Standby: standby, Cells: registry})
 	}
 }
 
@@ -330,7 +330,7 @@ func (s *Service) AnnounceNewGroup(ctx context.Context, key Key) {
 func (s *Service) announceOnceLeader(ctx context.Context, key Key) error {
 	g, err := s.awaitLeadership(ctx, key)
 	if err != nil {
-		if key.LatestHome(s.cfg.View()) != nil && s.primaryOf(s.cfg.View(), key) != s.cfg.Self.ID {
+		if key.LatestPrimary(s.cfg.View()) != nil && s.primaryOf(s.cfg.View(), key) != s.cfg.Self.ID {
 			return nil // another node has already become the primary
 		}
 		return err
@@ -358,7 +358,7 @@ func (s *Service) awaitLeadership(ctx context.Context, key Key) (*replica.Group,
 func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.Time) {
 	missing := map[Key]time.Time{}
 	for _, key := range Keys(v) {
-		h := key.LatestHome(v)
+		h := key.LatestPrimary(v)
 		if h == nil || h.Node != r.cfg.Self.ID {
 			continue
 		}
@@ -373,7 +373,7 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.
 
 		overdue := now.Sub(missing[key]) > missingReplicaDelay
 		switch {
-		case IsLegacyHome(h):
+		case IsLegacyPrimary(h):
 			if !r.Upgrading() { // the previous process may still create buckets
 				r.legacy.Convert(key.Function)
 			}

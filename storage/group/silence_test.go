@@ -37,7 +37,7 @@ func newRemoteCaller(t *testing.T, state perigee.NodeState, link roundTripFunc) 
 
 // observe sets the primary, and the state of ams-1.
 func (c *remoteCaller) observe(primary perigee.NodeID, state perigee.NodeState) {
-	v := viewWithPrimary(&perigee.Home{Node: primary, Number: claimNumber(nil, newGroupID(1), 2)})()
+	v := viewWithPrimary(&perigee.Primary{Node: primary, Number: claimNumber(nil, newGroupID(1), 2)})()
 	v.Observed.Nodes = map[perigee.NodeID]*perigee.Peer{"ams-1": {NodeClaims: claims("ams-1"), State: state}}
 	c.view.Store(v)
 }

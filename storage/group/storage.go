@@ -198,7 +198,7 @@ func (s *Service) CreateGroup(st *Storage, key Key, generation uint64, db *store
 func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store.DB, origin replica.Origin) error {
 	v := s.cfg.View()
 	if !key.isReady(v) {
-		_, err := key.Home(v)
+		_, err := key.Primary(v)
 		return err
 	}
 	generation = max(generation, generationAboveCells(v, key))

@@ -77,7 +77,7 @@ func (s *Service) resignAll(replicas *replica.Host) {
 // noteSuccessor remembers where to send calls if the View is frozen while it still names this node. The next process cannot
 // tell, because the other replicas do not connect to it until it serves.
 func (s *Service) noteSuccessor(ctx context.Context, g *replica.Group) {
-	if h := KeyOf(g).LatestHome(s.cfg.View()); h == nil || h.Node != s.cfg.Self.ID || g.Status().Voters() < 2 {
+	if h := KeyOf(g).LatestPrimary(s.cfg.View()); h == nil || h.Node != s.cfg.Self.ID || g.Status().Voters() < 2 {
 		return
 	}
 	for g.Status().Leader == "" && backoff.Sleep(ctx, leaderPollInterval) {
@@ -103,8 +103,8 @@ func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
 	}
 
 	s.resigned.Store(KeyOf(g), true)
-	isSelf := func(h *perigee.Home) bool { return h != nil && h.Node == s.cfg.Self.ID }
-	for isSelf(KeyOf(g).LatestHome(s.cfg.View())) && backoff.Sleep(ctx, leaderPollInterval) {
+	isSelf := func(h *perigee.Primary) bool { return h != nil && h.Node == s.cfg.Self.ID }
+	for isSelf(KeyOf(g).LatestPrimary(s.cfg.View())) && backoff.Sleep(ctx, leaderPollInterval) {
 	}
 }
 
@@ -170,7 +170,7 @@ func (s *Service) otherProcess() http.RoundTripper {
 // replicas instead.
 func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	r := c.Request
-	h := c.Key().LatestHome(s.cfg.View())
+	h := c.Key().LatestPrimary(s.cfg.View())
 	if h == nil || !s.dirReleased.Load() {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}

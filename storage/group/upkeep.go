@@ -102,7 +102,7 @@ func (s *Service) maintainStateDirectory(ctx context.Context, st *Storage) {
 // still salvage it.
 func (s *Service) isExpiredDamagedCopy(v *perigee.View, stored replica.Stored) bool {
 	key := KeyNamed(stored.Name)
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	isServedElsewhere := h != nil && h.Node != s.cfg.Self.ID
 	if !stored.Damaged || (!isServedElsewhere && !key.IsGone(v)) {
 		return false

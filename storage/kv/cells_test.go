@@ -104,7 +104,7 @@ func (w *cellWorld) atOwner(name string, f func(context.Context, *objectdb.Servi
 			return err
 		}
 		key := group.Key{Function: "chat", Cell: at.Cell}
-		node := key.LatestHome(w.View()).Node
+		node := key.LatestPrimary(w.View()).Node
 		return f(ctx, w.objects[node], w.states[node].Groups().CellReplica(w.View(), key), ref)
 	})
 }

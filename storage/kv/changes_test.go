@@ -83,7 +83,7 @@ func TestChangeFeedNeitherMissesNorRepeatsWhenPrimaryMoves(t *testing.T) {
 
 	w.run()
 	w.until("the copy is whole", func() bool {
-		h, _ := Home(w.View(), function)
+		h, _ := Primary(w.View(), function)
 		return h.Standby == "ams-1"
 	})
 	write("fra-1", "PUT", "c", "")

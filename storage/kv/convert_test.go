@@ -44,7 +44,7 @@ func (w *world) legacyGone(id perigee.NodeID) {
 func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
-	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
+	w.Claim(function, &perigee.Primary{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
 	label := w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 7, Limits: nats.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
 	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 3, Role: legacy.RoleSetAside}, "a=lost a promotion")
 	w.writeLegacy("fra-1", nats.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
@@ -80,8 +80,8 @@ func TestConversionResumesAfterCrash(t *testing.T) {
 		t.Run(step, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
-			legacyHome, dir, saved, want := &perigee.Home{Node: "fra-1", Number: 1}, w.service("fra-1").cfg.Dir, t.TempDir(), "old"
-			w.Claim(function, legacyHome)
+			legacyPrimary, dir, saved, want := &perigee.Primary{Node: "fra-1", Number: 1}, w.service("fra-1").cfg.Dir, t.TempDir(), "old"
+			w.Claim(function, legacyPrimary)
 			w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 1}, "a=old")
 			w.must(os.CopyFS(saved, os.DirFS(filepath.Join(dir, legacyStreamsDirName))))
 			if step == "not announced" || step == "not deleted" {
@@ -97,7 +97,7 @@ func TestConversionResumesAfterCrash(t *testing.T) {
 				case "moved":
 					w.must(os.RemoveAll(filepath.Join(dir, legacyStreamsDirName)))
 				case "not announced":
-					w.Claim(function, legacyHome)
+					w.Claim(function, legacyPrimary)
 				}
 			})
 			w.want("fra-1", "GET", key, "", 200, want)
@@ -114,7 +114,7 @@ func TestLegacyBucketsStayReadableOnFullDisk(t *testing.T) {
 	need.LongOrRace(t)
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
-	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1})
+	w.Claim(function, &perigee.Primary{Node: "fra-1", Number: 1})
 	entries := []string{"a=one"}
 	for i := range 3 {
 		entries = append(entries, fmt.Sprint("large", i, "=", strings.Repeat("x", legacy.MaxLowDiskBytes/3+1)))
@@ -157,11 +157,11 @@ func TestReplacedPrimaryDoesNotConvertItsOutdatedLegacyBuckets(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 1}, "a=outdated")
 	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 2}, "a=current")
-	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
+	w.Claim(function, &perigee.Primary{Node: "fra-1", Number: 1, Standby: "ams-1"})
 	if err := w.node["fra-1"].unconverted.(*legacy.Reader).ConvertNow(t.Context(), function); !errors.Is(err, legacy.ErrStandbyMayBePromoted) {
 		t.Fatalf("conversion: %v", err)
 	}
-	w.Claim(function, &perigee.Home{Node: "ams-1", Number: 2})
+	w.Claim(function, &perigee.Primary{Node: "ams-1", Number: 2})
 	w.run()
 	w.want("fra-1", "GET", key, "", 200, "current")
 	w.until("the outdated bucket to be set aside", func() bool { return strings.Contains(w.export("fra-1", KeptAside), "outdated") })
@@ -171,7 +171,7 @@ func TestPromotingUnconvertedStandbyRequiresForce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 1, Role: "copy"}, "a=outdated")
-	w.Claim(function, &perigee.Home{Node: "fra-1", Number: 1, Standby: "ams-1"})
+	w.Claim(function, &perigee.Primary{Node: "fra-1", Number: 1, Standby: "ams-1"})
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])
 	w.want("ams-1", "GET", key, "", 503, "", "Cache-Control", "max-stale")
@@ -196,7 +196,7 @@ func TestConvertedBucketsReplicateSynchronouslyWithoutTheKey(t *testing.T) {
 	w.must(groups.CreateGroup(st, group.Main(function), 2, db))
 	w.run()
 
-	w.until("a primary", func() bool { return len(w.View().Desired.Homes[function]) > 0 })
+	w.until("a primary", func() bool { return len(w.View().Desired.Primaries[function]) > 0 })
 	w.settled(GuaranteeMajority)
 	w.want("ams-1", "PUT", key, "acknowledged", 204, "")
 	if !groups.ReplicaOf(w.View(), function).Status().Settings.Async {

@@ -357,7 +357,7 @@ func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
 					return status == 200
 				})
 				w.until("a new copy", func() bool {
-					return strings.Contains(w.export("fra-1", KeptHome)+w.export("fra-1", KeptCopy), "the second")
+					return strings.Contains(w.export("fra-1", KeptPrimary)+w.export("fra-1", KeptCopy), "the second")
 				})
 			})
 		}
@@ -412,15 +412,15 @@ func TestBucketCreatedOnBothSidesOfPartitionConvergesOnOneCopy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
 	w.cutOff("fra-1", true)
-	var claims []*perigee.Home
+	var claims []*perigee.Primary
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
-		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, function) })
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Primaries, function) })
 		w.must(w.node[id].Found(t.Context(), function))
 		w.want(id, "PUT", key, "from "+string(id), 204, "")
 		claims = append(claims, w.primaryClaim())
 	}
 	w.Claim(function, claims[0])
-	winner, loser := w.primaryClaim().Node, w.View().Desired.Homes[function][1].Node
+	winner, loser := w.primaryClaim().Node, w.View().Desired.Primaries[function][1].Node
 	w.cutOff("fra-1", false)
 	w.run()
 	w.want(loser, "GET", key, "", 200, "from "+string(winner))

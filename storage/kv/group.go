@@ -37,10 +37,10 @@ const (
 	GuaranteeSingle   = group.GuaranteeSingle   // a write is stored on a single node
 )
 
-// Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
-// serve it. The Home is nil if the function has no state.
-func Home(v *perigee.View, function string) (*perigee.Home, error) {
-	return group.KeyNamed(function).Home(v)
+// Primary returns the primary of a function's state according to the cluster's records. The error says why that node cannot
+// serve it. The Primary is nil if the function has no state.
+func Primary(v *perigee.View, function string) (*perigee.Primary, error) {
+	return group.KeyNamed(function).Primary(v)
 }
 
 // Allows returns an error if a function's values may not pass through a node. The rules of a removed function are no

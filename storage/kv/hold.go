@@ -56,7 +56,7 @@ var errCellsChanged = errors.New("its cells have changed meanwhile: try again")
 // cellHold.check before it has any effect, and release each cell whose snapshot it uses.
 func (s *Service) whileHeld(ctx context.Context, function string, admit func(group.Key) error, read func(*cellHold) error) (err error) {
 	cells := []group.Key{group.Main(function)}
-	if claim := group.LatestHome(s.cfg.View(), function); claim != nil {
+	if claim := group.LatestPrimary(s.cfg.View(), function); claim != nil {
 		cells = cellKeys(function, claim.Cells)
 	}
 	for range cellListAttempts {
@@ -160,7 +160,7 @@ func (h *cellHold) check(r *perigee.CellRegistry) error {
 func (h *cellHold) checkRetired(v *perigee.View) error {
 	for key := range h.failed {
 		if key.IsDormant(v) {
-			return h.check(group.LatestHome(v, key.Function).Cells)
+			return h.check(group.LatestPrimary(v, key.Function).Cells)
 		}
 	}
 	return nil

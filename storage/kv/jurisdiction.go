@@ -21,7 +21,7 @@ import (
 // on any node, because the primary's answer names no object.
 func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Function) error {
 	v := s.cfg.View()
-	h, live := group.LatestHome(v, next.Name), v.Desired.Functions[next.Name]
+	h, live := group.LatestPrimary(v, next.Name), v.Desired.Functions[next.Name]
 	_, ended := v.Desired.EndedPreviews[next.Name]
 	isEndedPreview := ended && live == nil
 	if h == nil || isEndedPreview || Lost(v, next.Name) {
@@ -46,7 +46,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 }
 
 // mayHaveResidedIn judges a removed function, for which live is nil, by the region of its primary.
-func mayHaveResidedIn(v *perigee.View, live *perigee.Function, h *perigee.Home, j objectid.Jurisdiction) bool {
+func mayHaveResidedIn(v *perigee.View, live *perigee.Function, h *perigee.Primary, j objectid.Jurisdiction) bool {
 	if live != nil {
 		return manifest.ResidesIn(live.Policy(), j.Group(), v.Desired.Regions)
 	}

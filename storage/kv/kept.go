@@ -19,7 +19,7 @@ type Kept struct {
 	Bucket   string         `json:"bucket"`
 	Node     perigee.NodeID `json:"node"`
 	ID       string         `json:"id"`   // selects the bucket for Export on that node
-	Role     string         `json:"role"` // the bucket's role on this node, such as KeptHome or KeptCopy
+	Role     string         `json:"role"` // the bucket's role on this node, such as KeptPrimary or KeptCopy
 	Keys     int            `json:"keys"`
 	Bytes    int64          `json:"bytes"`
 	Since    time.Time      `json:"since,omitzero"`  // when the bucket was created, removed or set aside
@@ -47,7 +47,7 @@ func selects(filter, name string) bool {
 
 // The roles of a Kept bucket.
 const (
-	KeptHome    = "home"           // this node is the bucket's primary
+	KeptPrimary = "home"           // this node is the bucket's primary
 	KeptCopy    = "copy"           // this node holds a replica, but is not the primary
 	KeptRead    = "read replica"   // this node has a temporary copy for local reads, which has no ID and cannot be exported
 	KeptPartial = "part of a copy" // an earlier release had not finished copying it
@@ -136,7 +136,7 @@ func (s *Service) describeBucket(function string, b *store.Bucket, settings stor
 		Bucket:   b.Name,
 		Node:     s.cfg.Self.ID,
 		ID:       b.Label,
-		Role:     KeptHome,
+		Role:     KeptPrimary,
 		Keys:     b.Keys,
 		Bytes:    b.Bytes,
 		Since:    b.Created,

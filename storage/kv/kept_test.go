@@ -48,7 +48,7 @@ func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 		t.Errorf("after 29 days: %+v", k)
 	}
 	w.declare(map[string]perigee.Bucket{"cart": {History: 2}})
-	if k := kept(); k.Role != KeptHome || k.Limits.History != 2 {
+	if k := kept(); k.Role != KeptPrimary || k.Limits.History != 2 {
 		t.Errorf("declared again: %+v", k)
 	}
 	if _, body, _ := w.ask("fra-1", "GET", key, ""); body != "one" {
@@ -126,7 +126,7 @@ func TestRestoredDumpHasSameValuesAndContinuesETagSequence(t *testing.T) {
 	})
 	again.start("mad-1")
 	again.run()
-	again.until("a home", func() bool { return len(again.View().Desired.Homes[function]) > 0 })
+	again.until("a home", func() bool { return len(again.View().Desired.Primaries[function]) > 0 })
 	old, next := again.want("mad-1", "GET", key, "", 200, "one").Get("Etag"), again.want("mad-1", "PUT", key, "two", 204, "").Get("Etag")
 	if settings := again.service("mad-1").groups.ReplicaOf(again.View(), function).Status().Settings; old != `"1-1"` || next != `"2-2"` || settings.Async {
 		t.Errorf("restored ETag %s, next ETag %s, %+v", old, next, settings)

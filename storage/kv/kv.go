@@ -35,10 +35,10 @@ type Config struct {
 	Bulk    func(perigee.NodeID) http.RoundTripper         // like Control, for large transfers
 	Peer    func(*http.Request) (perigee.NodeClaims, bool) // returns the node that sent a request
 
-	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
+	// Claim publishes a Primary record for this node, and returns once the record is on disk and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
 	// ClaimCell is Claim for the groups of a function with further cells. Without it, no cell can be created.
-	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Home) error
+	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Primary) error
 	Full      func() error // returns an error while the disk is too full for new data
 
 	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
-// No node runs its reconciler after the failure, so no Home record announces the new primary.
+// No node runs its reconciler after the failure, so no Primary record announces the new primary.
 func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "par-1")

@@ -171,7 +171,7 @@ func (s *Service) checkCopy(source string, m *perigee.Manifest) (*perigee.Policy
 		return nil, fmt.Errorf("%s is already deployed: remove it first with `perigee preview rm`", m.Name)
 	case from == nil:
 		return nil, fmt.Errorf("there is no function %.80s: `perigee ls` lists all functions", source)
-	case group.LatestHome(v, source) == nil:
+	case group.LatestPrimary(v, source) == nil:
 		return nil, fmt.Errorf("%s has no data on the nodes: see `perigee state ls %[1]s`", source)
 	}
 	if rule := placement.Loosens(&m.Placement, from.Policy(), v.Desired.Regions); rule != "" {
@@ -232,7 +232,7 @@ func (s *Service) CheckCopiedData(ctx context.Context, next *perigee.Function) e
 		return nil
 	}
 	v := s.cfg.View()
-	h, live := group.LatestHome(v, next.Name), v.Desired.Functions[next.Name]
+	h, live := group.LatestPrimary(v, next.Name), v.Desired.Functions[next.Name]
 	if h == nil || Lost(v, next.Name) {
 		return nil
 	}

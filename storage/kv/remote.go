@@ -27,8 +27,8 @@ func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
 	return b.Store == perigee.StoreNATS && !s.cfg.NATS.Local
 }
 
-// NeedsHome reports whether a function with the manifest stores data on the nodes.
-func (s *Service) NeedsHome(m *perigee.Manifest) bool {
+// NeedsPrimary reports whether a function with the manifest stores data on the nodes.
+func (s *Service) NeedsPrimary(m *perigee.Manifest) bool {
 	return m.KeepsState() || (s.cfg.NATS.Local && manifest.AnyStore(m, manifest.Store.IsOwn))
 }
 

@@ -54,13 +54,13 @@ func (s *Service) checkReplaceable(function string) error {
 	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
-	switch h := key.LatestHome(v); {
+	switch h := key.LatestPrimary(v); {
 	case key.Cell != 0 && !key.AwaitsRestore(v):
 		return fmt.Errorf("%s can only be replaced together with the rest of %s: use `perigee restore --function %[2]s`", key, key.Function)
 	case h == nil || Lost(v, function):
 	case h.Node != s.cfg.Self.ID:
 		return fmt.Errorf("the state of %s was not replaced, because its primary is %s: try again, or if that node is down, run `perigee state promote %[1]s` first", function, h.Node)
-	case group.IsLegacyHome(h):
+	case group.IsLegacyPrimary(h):
 		return fmt.Errorf("the state of %s is still in the format of an earlier release: finish the upgrade first", function)
 	}
 	return nil

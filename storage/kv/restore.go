@@ -120,7 +120,7 @@ func (s *Service) checkRestorable(function string) error {
 	}
 
 	var hasState bool
-	if key.LatestHome(v) != nil {
+	if key.LatestPrimary(v) != nil {
 		hasState = !Lost(v, function) && !s.LostHere(function)
 	} else {
 		hasState = s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function))
@@ -138,7 +138,7 @@ func pathExists(path string) bool {
 
 func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, function string, db *store.DB) error {
 	key := group.KeyNamed(function)
-	generation := group.NextGeneration(key.LatestHome(s.cfg.View()))
+	generation := group.NextGeneration(key.LatestPrimary(s.cfg.View()))
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%group.GenerationLimit)
 		return nil
@@ -284,7 +284,7 @@ func (s *Service) startRestoredGroups(ctx context.Context, st *group.Storage) er
 		v, function := s.cfg.View(), e.Name()
 		db := store.Open(restoredPath(s.cfg.Dir, function))
 		switch key := group.KeyNamed(function); {
-		case key.LatestHome(v) != nil:
+		case key.LatestPrimary(v) != nil:
 			errs = append(errs, st.Replicas.KeepAside(function, db))
 		case v.Desired.Functions[key.Function] != nil:
 			errs = append(errs, s.createGroupFromDump(ctx, st, function, db))

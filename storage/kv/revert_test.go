@@ -43,19 +43,19 @@ func (w *world) join(nodes ...perigee.NodeID) {
 	}
 }
 
-// isolate cuts a node off, and gives it a View of its own that has some Home records.
-func (w *world) isolate(id perigee.NodeID, claims []*perigee.Home) {
+// isolate cuts a node off, and gives it a View of its own that has some Primary records.
+func (w *world) isolate(id perigee.NodeID, claims []*perigee.Primary) {
 	w.cutOff(id, true)
 	d := *w.View().Desired
-	d.Homes = map[string][]*perigee.Home{function: claims}
+	d.Primaries = map[string][]*perigee.Primary{function: claims}
 	alone := &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{id: w.View().Observed.Nodes[id]}}
 	w.ownViews.Store(id, &perigee.View{Desired: &d, Observed: alone})
 }
 
-// shareRecords ends a node's own View. A Home record that it has written meanwhile replaces its earlier one.
+// shareRecords ends a node's own View. A Primary record that it has written meanwhile replaces its earlier one.
 func (w *world) shareRecords(id perigee.NodeID, since time.Time) {
 	own, _ := w.ownViews.LoadAndDelete(id)
-	for _, h := range own.(*perigee.View).Desired.Homes[function] {
+	for _, h := range own.(*perigee.View).Desired.Primaries[function] {
 		if h.Node == id && !h.Since.Before(since) {
 			w.Claim(function, h)
 		}
@@ -108,7 +108,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 			w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 		}
 		w.settled(r.guarantee(r.before))
-		image, claims := w.t.TempDir(), w.View().Desired.Homes[function]
+		image, claims := w.t.TempDir(), w.View().Desired.Primaries[function]
 		snapshot := func(dir string) { synctest.Wait(); w.must(os.CopyFS(image, os.DirFS(dir))) }
 		if r.cold {
 			w.restart(old, snapshot)

@@ -43,16 +43,16 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions = map[string]*perigee.Function{function: {Name: function, Live: next, Kept: []*perigee.Revision{old}}}
 	})
-	w.until("the home has seen the new manifest", has("added", KeptHome, 2))
+	w.until("the home has seen the new manifest", has("added", KeptPrimary, 2))
 	for _, bucket := range []string{"unused", Schedules} {
-		if _, err := primary.Do(function, bucket, put("/a")); err != nil || !has(bucket, KeptHome, 0)() {
+		if _, err := primary.Do(function, bucket, put("/a")); err != nil || !has(bucket, KeptPrimary, 0)() {
 			t.Errorf("the serving revision has lost bucket %s: %v", bucket, err)
 		}
 	}
 	w.wantKeys(key+"?history", "a", "a", "a")
 
 	w.rollout.Store(nil)
-	w.until("the new limits", has("cart", KeptHome, 0))
+	w.until("the new limits", has("cart", KeptPrimary, 0))
 	w.until("the bucket is removed", has("unused", KeptRemoved, 0))
 }
 

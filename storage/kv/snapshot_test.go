@@ -175,7 +175,7 @@ func TestSetAsideDatabasesAndBlobsAreListedExportedAndReinstated(t *testing.T) {
 	}
 	w.must(s.Reinstate(t.Context(), function, check(KeptAside)))
 	w.until("a primary", func() bool { return s.groups.ReplicaOf(w.View(), function).Reads() })
-	check(KeptHome)
+	check(KeptPrimary)
 }
 
 func TestSalvageNamesWhatItHasLost(t *testing.T) {

@@ -34,12 +34,12 @@ const (
 // fullPercent is the share of its limit from which a store is reported. A large write fails well before the limit is reached.
 const fullPercent = 90
 
-// describe lists the contents of a copy with the role KeptHome. Until is set for those that are no longer declared.
+// describe lists the contents of a copy with the role KeptPrimary. Until is set for those that are no longer declared.
 func (s *Service) describe(function string, c *replica.Summary, settings store.Settings) (list []Kept) {
 	key := group.KeyNamed(function)
 	add := func(k Kept, removed time.Time) {
 		k.Function, k.Cell = key.Function, key.Cell
-		k.Node, k.Role, k.Number = s.cfg.Self.ID, KeptHome, settings.Number
+		k.Node, k.Role, k.Number = s.cfg.Self.ID, KeptPrimary, settings.Number
 		if k.Kind != "" {
 			k.ID = k.Kind + ":" + k.Bucket
 		}

@@ -85,7 +85,7 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 		case info.Role == legacy.RoleSetAside:
 			k.Role = KeptAside
 		case info.Role == legacy.RolePrimary:
-			k.Role = KeptHome
+			k.Role = KeptPrimary
 		case info.Partial:
 			k.Role = KeptPartial
 		case info.Noted > 0:
@@ -111,7 +111,7 @@ func (s *Service) exportUnconverted(function, id string, w io.Writer) (found boo
 func (s *Service) dumpUnconverted(function string, next map[string]uint64) ([]byte, error) {
 	s.unconverted.Convert(function)
 	notYet := group.RetryLater("%s has no current copy of the state of %s yet", s.cfg.Self.ID, function)
-	h, buckets := group.LatestHome(s.cfg.View(), function), s.unconverted.ReadableBuckets(function)
+	h, buckets := group.LatestPrimary(s.cfg.View(), function), s.unconverted.ReadableBuckets(function)
 	if h == nil || h.Node != s.cfg.Self.ID || len(buckets) == 0 {
 		return nil, notYet
 	}

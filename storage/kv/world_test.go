@@ -102,10 +102,10 @@ func (w *world) start(id perigee.NodeID) *Service {
 			if w.refuseClaims.Load() {
 				return errors.New("the clock is wrong")
 			}
-			h := &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()}
+			h := &perigee.Primary{Node: id, Number: number, Standby: standby, Since: time.Now()}
 			if own, ok := w.ownViews.Load(id); ok {
 				d := *own.(*perigee.View).Desired
-				d.Homes = map[string][]*perigee.Home{function: viewtest.WithClaim(d.Homes[function], h)}
+				d.Primaries = map[string][]*perigee.Primary{function: viewtest.WithClaim(d.Primaries[function], h)}
 				w.ownViews.Store(id, &perigee.View{Desired: &d, Observed: own.(*perigee.View).Observed})
 				return nil
 			}
@@ -169,7 +169,7 @@ func (w *world) must(err error) {
 	}
 }
 
-func (w *world) primaryClaim() *perigee.Home { return group.LatestHome(w.View(), function) }
+func (w *world) primaryClaim() *perigee.Primary { return group.LatestPrimary(w.View(), function) }
 
 func (w *world) cutOff(id perigee.NodeID, cut bool) {
 	w.mu.Lock()

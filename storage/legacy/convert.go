@@ -34,7 +34,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 
 	current := slices.DeleteFunc(slices.Clone(buckets), func(b *nats.Bucket) bool { return b.Info().Role == RoleSetAside })
 	v := s.cfg.View()
-	h := group.LatestHome(v, function)
+	h := group.LatestPrimary(v, function)
 	generation := group.NextGeneration(h)
 	wasPrimary := slices.ContainsFunc(current, func(b *nats.Bucket) bool {
 		return b.Info().Role == RolePrimary && (h == nil || b.Info().Number == h.Number)
@@ -46,7 +46,7 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 	case h == nil && wasPrimary && v.Desired.Functions[function] != nil: // an earlier release restored a backup
 		generation = current[0].Info().Number + 1
 		fallthrough
-	case isNamedPrimary && (group.IsLegacyHome(h) || wasPrimary):
+	case isNamedPrimary && (group.IsLegacyPrimary(h) || wasPrimary):
 		s.recordConversion(function, false, nil)
 		if h != nil {
 			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
@@ -87,7 +87,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 
 	buckets, err := s.Buckets(function)
 	v := s.cfg.View()
-	h, g := group.LatestHome(v, function), s.groups.ReplicaOf(v, function)
+	h, g := group.LatestPrimary(v, function), s.groups.ReplicaOf(v, function)
 	if err != nil || len(buckets) == 0 || h == nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 
 	_, allowed := group.MayStore(v, function, s.cfg.Self)
 	awaitsConversion := g == nil && h.Node == s.cfg.Self.ID
-	isLegacyStandby := group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID // the primary has announced no conversion yet
+	isLegacyStandby := group.IsLegacyPrimary(h) && h.Standby == s.cfg.Self.ID // the primary has announced no conversion yet
 	copyOutdated := false
 	if !awaitsConversion && !isLegacyStandby {
 		replaced := g != nil && g.Status().HasData
@@ -260,9 +260,9 @@ func (d *entryDigest) add(e *store.Entry) {
 }
 
 // Promote promotes a copy that this node made under an earlier release, or else empty buckets.
-func (s *Reader) Promote(ctx context.Context, st *group.Storage, function string, h *perigee.Home, force bool) error {
+func (s *Reader) Promote(ctx context.Context, st *group.Storage, function string, h *perigee.Primary, force bool) error {
 	self := s.cfg.Self.ID
-	if h.Node == self && group.IsLegacyHome(h) {
+	if h.Node == self && group.IsLegacyPrimary(h) {
 		return nil // the copy is already being converted
 	}
 	buckets, err := s.Buckets(function)

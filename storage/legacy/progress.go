@@ -129,7 +129,7 @@ var ErrStandbyMayBePromoted = errors.New("the standby may have been promoted")
 
 // confirmPrimary checks that the standby has not been promoted, which a node that has just started may not know yet.
 // Converting the old primary's buckets would supersede the promoted standby's newer data.
-func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function string, h *perigee.Home) error {
+func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function string, h *perigee.Primary) error {
 	if h.Standby == "" || v.Desired.Revoked[h.Standby] {
 		return nil
 	}

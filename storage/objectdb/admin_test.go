@@ -71,7 +71,7 @@ func (c *cluster) deploy(cart perigee.ObjectClass) {
 }
 
 func (c *cluster) hasStandby() bool {
-	claims := c.View().Desired.Homes["shop"]
+	claims := c.View().Desired.Primaries["shop"]
 	return len(claims) > 0 && claims[0].Standby != ""
 }
 

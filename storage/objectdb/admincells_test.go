@@ -58,7 +58,7 @@ func TestCommandsReachObjectsInEveryCell(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		leader := c.nodes[owner.LatestHome(c.View()).Node]
+		leader := c.nodes[owner.LatestPrimary(c.View()).Node]
 		return leader.Move(ctx, leader.state.Groups().CellReplica(c.View(), owner.Key), cartWithID(moved), 7, objectdb.Placement{Reason: "a test", Fixed: true}, nil)
 	})
 

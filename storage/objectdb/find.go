@@ -97,10 +97,10 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	})
 
 	// An ID may name the cell in which the object was created. If that cell is unknown, there is no object to find.
-	birth, _ := ref.origin()
-	_, hasBirthCell := group.FindCell(v, group.Key{Function: ref.Function, Cell: birth})
+	origin, _ := ref.origin()
+	_, hasOrigin := group.FindCell(v, group.Key{Function: ref.Function, Cell: origin})
 	switch {
-	case !hasDirectory || (birth != 0 && !hasBirthCell):
+	case !hasDirectory || (origin != 0 && !hasOrigin):
 		return Owner{}, errNotStored(ref)
 	case len(cells) == 0: // the command explains why the function has no state
 		return Owner{Key: group.Main(ref.Function)}, nil

@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
-// An import sends each object to its birth cell, which passes it on if it lives elsewhere. So no object waits for a lookup.
+// An import sends each object to its directory, which passes it on if it lives elsewhere. So no object waits for a lookup.
 const (
 	// operationImport has an archive as its body, and the parameters namespace and hops.
 	operationImport = "import"
@@ -37,8 +37,8 @@ type importResult struct {
 // ImportNamespace stores the objects of an archive that WriteArchive has written, and returns their number. It replaces those
 // with the same IDs, and leaves the others alone.
 func (s *Service) ImportNamespace(ctx context.Context, function, namespace string, archive io.Reader) (objects int, err error) {
-	birthOf := func(id objectid.ID) (uint16, error) { return s.ensureBirthCell(ctx, Ref{function, namespace, id}) }
-	objects, err = SplitArchive(archive, birthOf, func(cell uint16, part io.Reader) (int, error) {
+	directoryOf := func(id objectid.ID) (uint16, error) { return s.ensureDirectory(ctx, Ref{function, namespace, id}) }
+	objects, err = SplitArchive(archive, directoryOf, func(cell uint16, part io.Reader) (int, error) {
 		return s.sendArchive(ctx, group.Key{Function: function, Cell: cell}, namespace, 0, part)
 	})
 	if _, ok := errors.AsType[*group.StatusError](err); err != nil && !ok {
@@ -47,8 +47,8 @@ func (s *Service) ImportNamespace(ctx context.Context, function, namespace strin
 	return objects, err
 }
 
-// ensureBirthCell creates an object's birth cell if necessary, because an archive may come from another function.
-func (s *Service) ensureBirthCell(ctx context.Context, ref Ref) (uint16, error) {
+// ensureDirectory creates an object's directory if necessary, because an archive may come from another function.
+func (s *Service) ensureDirectory(ctx context.Context, ref Ref) (uint16, error) {
 	cell, j := ref.origin()
 	if j != JurisdictionOf(ref.ID) {
 		return 0, fmt.Errorf("an object with the jurisdiction %q is from another namespace, so it would lose its jurisdiction: import it into its own class", JurisdictionOf(ref.ID))
@@ -62,9 +62,9 @@ func (s *Service) ensureBirthCell(ctx context.Context, ref Ref) (uint16, error) 
 		}
 	}
 	if cell != 0 {
-		return cell, s.groups.Cells().EnsureBirthCell(ctx, group.Key{Function: ref.Function, Cell: cell})
+		return cell, s.groups.Cells().EnsureDirectory(ctx, group.Key{Function: ref.Function, Cell: cell})
 	}
-	return s.Birth(ref)
+	return s.Directory(ref)
 }
 
 func (s *Service) sendArchive(ctx context.Context, key group.Key, namespace string, hops int, archive io.Reader) (int, error) {

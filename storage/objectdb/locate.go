@@ -26,9 +26,9 @@ type Location struct {
 	Ownership
 }
 
-// Locate asks an object's birth cell, and follows the answers until a cell confirms that it owns the object.
+// Locate asks an object's directory, and follows the answers until a cell confirms that it owns the object.
 func (s *Service) Locate(ctx context.Context, ref Ref) (Location, error) {
-	cell, err := s.Birth(ref)
+	cell, err := s.Directory(ref)
 	if err != nil {
 		return Location{}, err
 	}

@@ -78,7 +78,7 @@ func writeShared(out *tar.Writer, tx *store.Tx, namespace string, id ID) error {
 	name, records := store.ObjectDatabase(namespace, id), map[string]string{}
 	row, d := tx.Owner(name), tx.Database(name)
 	if row.State != store.Unlisted {
-		text, _ := json.Marshal(store.Owner{State: row.State, Epoch: row.Epoch, Birth: row.Birth}) // only numbers
+		text, _ := json.Marshal(store.Owner{State: row.State, Epoch: row.Epoch, Directory: row.Directory}) // only numbers
 		records[recordOwner] = string(text)
 	}
 	if row.State == store.Sealed {

@@ -155,7 +155,7 @@ func TestOnlyNewObjectsArePlaced(t *testing.T) {
 		w.place(1, room, 0)
 		awake.Close()
 		if n := len(w.cells[0].history); n > 0 {
-			w.t.Errorf("the birth cell has committed %d commands", n)
+			w.t.Errorf("the directory has committed %d commands", n)
 		}
 		w.put(0, named("stored"), "1")
 		w.place(1, named("stored"), 0)

@@ -54,8 +54,8 @@ func (s *Service) AwaitOwns(ctx context.Context, g *replica.Group, ref Ref) (Own
 	return t.cell.AwaitOwns(ctx, ref.database())
 }
 
-// Place brings an object to a cell if it is new, in one round trip to its birth cell. It returns the cell that has the object
-// afterwards. In the birth cell, it commits only a placement that is Fixed.
+// Place brings an object to a cell if it is new, in one round trip to its directory. It returns the cell that has the object
+// afterwards. In the directory, it commits only a placement that is Fixed.
 func (s *Service) Place(ctx context.Context, g *replica.Group, ref Ref, p Placement) (cell uint16, err error) {
 	t, err := s.termOf(g)
 	if err != nil {
@@ -105,7 +105,7 @@ func hasCells(g *replica.Group) bool { return g.Status().Settings.Uses&(store.Ce
 
 // epochOf returns the epoch in which the cell owns an object. Without cells, that takes no I/O.
 func (t *term) epochOf(ref Ref) (uint64, error) {
-	if birth, err := t.service.Birth(ref); err == nil && birth == 0 && !hasCells(t.group) {
+	if directory, err := t.service.Directory(ref); err == nil && directory == 0 && !hasCells(t.group) {
 		return 0, nil
 	}
 	o, err := t.cell.Owns(ref.database())

@@ -56,5 +56,5 @@ func (l lifecycle) Revive(ctx context.Context, cell uint16) (bool, error) {
 	if !key.IsDormant(l.service.view()) {
 		return false, nil
 	}
-	return true, l.cells.EnsureBirthCell(ctx, key)
+	return true, l.cells.EnsureDirectory(ctx, key)
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
-// Birth returns the cell that owns an object unless it has moved, and that then knows where it is.
-func (s *Service) Birth(ref Ref) (uint16, error) { return s.birthOf(ref, nil) }
+// Directory returns the cell that owns an object unless it has moved, and that then knows where it is.
+func (s *Service) Directory(ref Ref) (uint16, error) { return s.directoryOfObject(ref, nil) }
 
-// birthOf prefers a registry, which may be nil, to the View.
-func (s *Service) birthOf(ref Ref, registry *perigee.CellRegistry) (uint16, error) {
+// directoryOfObject prefers a registry, which may be nil, to the View.
+func (s *Service) directoryOfObject(ref Ref, registry *perigee.CellRegistry) (uint16, error) {
 	cell, j := ref.origin()
 	if cell != 0 {
 		return cell, nil
@@ -44,8 +44,8 @@ func (r Ref) origin() (uint16, objectid.Jurisdiction) {
 // rules implements objectmove.Rules.
 type rules struct{ *term }
 
-func (t rules) Birth(object string) (uint16, error) {
-	return t.service.birthOf(t.refOf(object), t.group.Status().Settings.Cells)
+func (t rules) Directory(object string) (uint16, error) {
+	return t.service.directoryOfObject(t.refOf(object), t.group.Status().Settings.Cells)
 }
 
 func (t rules) Admit(object string, size int64) error {
@@ -72,7 +72,7 @@ func (t rules) checkMove(ref Ref, to uint16) error {
 	case other != j:
 		return group.Errorf(http.StatusForbidden, "the object must stay in the jurisdiction %q, and cell %d of %s is outside it", j, to, ref.Function)
 	}
-	if birth, _ := ref.origin(); birth == to {
+	if origin, _ := ref.origin(); origin == to {
 		return nil
 	}
 	return t.checkDurability()

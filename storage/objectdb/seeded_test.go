@@ -65,7 +65,7 @@ type trackedWrite struct {
 
 type trackedObject struct {
 	ref       Ref
-	birth     uint16
+	directory uint16
 	turn      chan struct{} // a lock that guards instances
 	instances map[*process]*Storage
 
@@ -106,9 +106,9 @@ func (s *seededRun) run(w *cellWorld) {
 		}
 	})
 	unique := Ref{"shop", "Cart", objectid.New("Cart", objectid.Anywhere).InCell("Cart", 1)}
-	for birth, ref := range []Ref{named("a"), unique} {
-		o := &trackedObject{ref: ref, birth: uint16(birth), turn: make(chan struct{}, 1), instances: map[*process]*Storage{}}
-		o.writes, o.allowed, o.owners[birth] = []trackedWrite{{event: &event{}}}, []contents{{}}, true
+	for directory, ref := range []Ref{named("a"), unique} {
+		o := &trackedObject{ref: ref, directory: uint16(directory), turn: make(chan struct{}, 1), instances: map[*process]*Storage{}}
+		o.writes, o.allowed, o.owners[directory] = []trackedWrite{{event: &event{}}}, []contents{{}}, true
 		s.objects = append(s.objects, o)
 	}
 	var clients sync.WaitGroup
@@ -174,7 +174,7 @@ func (s *seededRun) observe(c *testCell, e *event) {
 		}
 		s.view(c.key.Cell, func(tx *store.Tx) {
 			row := tx.Owner(name)
-			o.owners[c.key.Cell] = !tx.Ownership().Forked && (row.State == store.Owned || (row.State == store.Unlisted && c.key.Cell == o.birth))
+			o.owners[c.key.Cell] = !tx.Ownership().Forked && (row.State == store.Owned || (row.State == store.Unlisted && c.key.Cell == o.directory))
 			s.note("checks for two owners", c.key, name[:10], "op", op.Kind, "state", row.State, "epoch", row.Epoch, "at", row.Location)
 		})
 		if first := slices.Index(o.owners[:], true); slices.Contains(o.owners[first+1:], true) {

@@ -122,7 +122,7 @@ func TestRemovedMemberLearnsOfRemovalFromNewMembers(t *testing.T) {
 	})
 }
 
-// A new Home record makes every replica ask, including one that the leader is about to add.
+// A new Primary record makes every replica ask, including one that the leader is about to add.
 func TestInvitedReplicaIsNotDismissedBeforeItJoins(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))

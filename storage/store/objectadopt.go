@@ -7,7 +7,7 @@ import (
 
 // A restore copies objects between the backups of two cells. Neither database is replicated yet.
 
-// UncoverCopies returns the objects of a namespace that a cell has a copy of, each with its birth cell and the epoch in which
+// UncoverCopies returns the objects of a namespace that a cell has a copy of, each with its directory and the epoch in which
 // that copy was current. It makes the sealed ones readable, so the database must be discarded afterwards.
 func (tx *Tx) UncoverCopies(n *Namespace, cell uint16) (copies []Owner) {
 	for _, o := range slices.Collect(tx.Owners(n, nil)) {
@@ -19,7 +19,7 @@ func (tx *Tx) UncoverCopies(n *Namespace, cell uint16) (copies []Owner) {
 		o := tx.Owner(ObjectDatabase(n.Name, tx.ObjectDetails(d).ID))
 		switch o.State {
 		case Unlisted:
-			o.Birth = cell
+			o.Directory = cell
 		case Sealed:
 			o.Epoch--
 		}
@@ -56,5 +56,5 @@ func (tx *Tx) AdoptCopy(from *Tx, o Owner, cell uint16, now time.Time) {
 	tx.saveDatabase(d)
 
 	tx.renameObject(tx.objectAt(hidden), key)
-	c.own(key, Owner{Epoch: o.Epoch, Birth: o.Birth, numberOffset: h.Number - tx.Settings().Number})
+	c.own(key, Owner{Epoch: o.Epoch, Directory: o.Directory, numberOffset: h.Number - tx.Settings().Number})
 }

@@ -30,10 +30,10 @@ type OwnerState uint8
 
 // The states. Their values are stored.
 const (
-	Unlisted OwnerState = 0 // there is no row, so the cell owns the object exactly if it is its birth cell
+	Unlisted OwnerState = 0 // there is no row, so the cell owns the object exactly if it is its directory
 	Owned    OwnerState = 1
 	Sealed   OwnerState = 2 // the cell has given the object to Owner.Peer, and still has its copy
-	Away     OwnerState = 3 // the birth cell knows only the object's Owner.Location
+	Away     OwnerState = 3 // the directory knows only the object's Owner.Location
 )
 
 // Placement says why an object is in its cell.
@@ -48,10 +48,10 @@ type Placement struct {
 
 // Owner is what a cell knows about the ownership of an object.
 type Owner struct {
-	Object string     `cbor:"1,keyasint"` // see ObjectDatabase
-	State  OwnerState `cbor:"2,keyasint,omitempty"`
-	Epoch  uint64     `cbor:"3,keyasint,omitempty"` // every Seal raises it
-	Birth  uint16     `cbor:"4,keyasint,omitempty"`
+	Object    string     `cbor:"1,keyasint"` // see ObjectDatabase
+	State     OwnerState `cbor:"2,keyasint,omitempty"`
+	Epoch     uint64     `cbor:"3,keyasint,omitempty"` // every Seal raises it
+	Directory uint16     `cbor:"4,keyasint,omitempty"`
 
 	// Peer is the destination of a sealed object, and Ticket identifies its reservation there.
 	Peer   uint16 `cbor:"5,keyasint,omitempty"`
@@ -116,7 +116,7 @@ func scanOwner(row *sqlite3.Stmt, object string) Owner {
 		Object:        object,
 		State:         OwnerState(row.ColumnInt(1)),
 		Epoch:         uint64(row.ColumnInt64(2)),
-		Birth:         uint16(row.ColumnInt(3)),
+		Directory:     uint16(row.ColumnInt(3)),
 		Peer:          uint16(row.ColumnInt(4)),
 		Ticket:        uint64(row.ColumnInt64(5)),
 		Location:      uint16(row.ColumnInt(6)),
@@ -149,7 +149,7 @@ func (tx *Tx) saveOwner(key []byte, o Owner) {
 	}
 	p := o.Placement
 	tx.exec("INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, nullif(?, 0), ?)",
-		key, int(o.State), o.Epoch, int(o.Birth), int(o.Peer), o.Ticket, int(o.Location), o.LocationEpoch,
+		key, int(o.State), o.Epoch, int(o.Directory), int(o.Peer), o.Ticket, int(o.Location), o.LocationEpoch,
 		p.Reason, p.Fixed, p.Series, p.Time, o.numberOffset, storedTime(o.emptySince), p.Region)
 }
 
@@ -196,7 +196,7 @@ func (tx *Tx) EmptyOwners() iter.Seq2[Owner, time.Time] {
 }
 
 // Route names the two other cells that the move of a sealed object involves.
-type Route struct{ Peer, Birth uint16 }
+type Route struct{ Peer, Directory uint16 }
 
 // SealedRoutes returns the routes that have sealed objects, and the number of those objects.
 func (tx *Tx) SealedRoutes() (routes []Route, objects int) {
@@ -211,7 +211,7 @@ func (tx *Tx) SealedRoutes() (routes []Route, objects int) {
 
 // SealedOwners yields the sealed objects of a route whose epochs exceed one, in the order in which they were sealed.
 func (tx *Tx) SealedOwners(r Route, after uint64) iter.Seq[Owner] {
-	return tx.selectOwners("INDEXED BY owners_sealed WHERE state = 2 AND peer = ? AND birth = ? AND epoch > ? ORDER BY epoch", int(r.Peer), int(r.Birth), after)
+	return tx.selectOwners("INDEXED BY owners_sealed WHERE state = 2 AND peer = ? AND birth = ? AND epoch > ? ORDER BY epoch", int(r.Peer), int(r.Directory), after)
 }
 
 // BookmarkNumber returns the first half of the bookmarks of a database or an object. It rises with Settings.Number, and stays

@@ -15,11 +15,11 @@ const (
 	OpReserve      OpKind = 82 // complete that copy with Header, or without one expect empty objects; the result is the ticket
 	OpSeal         OpKind = 83 // give objects to Peer, if they still have the version of Header
 	OpAdopt        OpKind = 84 // turn reservations into owned objects
-	OpPoint        OpKind = 85 // record in the birth cell that objects are at Peer
+	OpPoint        OpKind = 85 // record in the directory that objects are at Peer
 	OpRelease      OpKind = 86 // delete sealed copies
 	OpRefuse       OpKind = 87 // never seal with the objects' tickets from Peer, or with earlier ones
 	OpDiscard      OpKind = 88 // delete arrivals
-	OpForget       OpKind = 89 // delete the rows of empty objects in their birth cell
+	OpForget       OpKind = 89 // delete the rows of empty objects in their directory
 	OpSetPlacement OpKind = 90 // replace the placement of owned objects
 
 	OpHold      OpKind = 91 // start the hold Key, which lapses after Delta milliseconds
@@ -79,7 +79,7 @@ func (ownerExtension) grows(op *Op) bool {
 	}
 
 	sealsEmptyObjects := m.Header == nil && len(m.Objects) > 0
-	return sealsEmptyObjects && m.Objects[0].Birth != m.Peer
+	return sealsEmptyObjects && m.Objects[0].Directory != m.Peer
 }
 
 func (ownerExtension) size(tx *Tx) int64 {

@@ -48,12 +48,12 @@ func (c *ownerChange) tick() uint64 {
 	return c.state.Clock
 }
 
-func (c *ownerChange) owns(row Owner, birth uint16) bool {
-	return row.State == Owned || (row.State == Unlisted && birth == c.self)
+func (c *ownerChange) owns(row Owner, directory uint16) bool {
+	return row.State == Owned || (row.State == Unlisted && directory == c.self)
 }
 
 func (c *ownerChange) seal(key []byte, row, arg Owner) {
-	if !c.owns(row, arg.Birth) || c.Peer == c.self || arg.Ticket <= c.state.Refused[c.Peer] {
+	if !c.owns(row, arg.Directory) || c.Peer == c.self || arg.Ticket <= c.state.Refused[c.Peer] {
 		return
 	}
 	d := c.tx.objectAt(key)
@@ -64,7 +64,7 @@ func (c *ownerChange) seal(key []byte, row, arg Owner) {
 		key = c.tx.createObjectKey(arg.Object, c.now)
 	}
 	c.tx.renameObject(d, sealedKey(key))
-	row.State, row.Epoch, row.Birth, row.Peer, row.Ticket = Sealed, c.tick(), arg.Birth, c.Peer, arg.Ticket
+	row.State, row.Epoch, row.Directory, row.Peer, row.Ticket = Sealed, c.tick(), arg.Directory, c.Peer, arg.Ticket
 	row.Location, row.LocationEpoch, row.emptySince = c.Peer, row.Epoch, time.Time{}
 	c.tx.saveOwner(key, row)
 }
@@ -86,7 +86,7 @@ func (c *ownerChange) adopt(key []byte, row, arg Owner) {
 	c.budget = c.tx.deleteArrival(key, a.Copy, c.now, c.budget) // so a repeat does nothing
 	c.state.Clock = max(c.state.Clock, arg.Epoch)
 	a.placement.Time = c.now.UnixMilli()
-	c.own(key, Owner{Epoch: arg.Epoch, Birth: arg.Birth, Placement: a.placement, numberOffset: a.numberOffset})
+	c.own(key, Owner{Epoch: arg.Epoch, Directory: arg.Directory, Placement: a.placement, numberOffset: a.numberOffset})
 }
 
 // own saves the row of an object whose database, if it has one, is visible.
@@ -130,10 +130,10 @@ func (c *ownerChange) release(key []byte, row, arg Owner) {
 
 // released returns what remains of a sealed row in a cell.
 func (o Owner) released(cell uint16) Owner {
-	if o.Birth != cell {
+	if o.Directory != cell {
 		return Owner{Object: o.Object}
 	}
-	return Owner{Object: o.Object, State: Away, Birth: cell, Location: o.Location, LocationEpoch: o.LocationEpoch}
+	return Owner{Object: o.Object, State: Away, Directory: cell, Location: o.Location, LocationEpoch: o.LocationEpoch}
 }
 
 // discard deletes the reservation with a ticket. Without a ticket, it deletes the copy OwnerOp.Copy unless that has got one.
@@ -148,15 +148,15 @@ func (c *ownerChange) discard(key []byte, _, arg Owner) {
 }
 
 func (c *ownerChange) forget(key []byte, row, _ Owner) {
-	if row.State == Owned && row.Birth == c.self && c.tx.objectAt(key) == nil {
+	if row.State == Owned && row.Directory == c.self && c.tx.objectAt(key) == nil {
 		c.tx.saveOwner(key, Owner{})
 	}
 }
 
 // setPlacement keeps the epoch, which is 0 for an object without a row, so the object's instance goes on.
 func (c *ownerChange) setPlacement(_ []byte, row, arg Owner) {
-	if c.owns(row, arg.Birth) {
-		row.Birth, row.Placement = arg.Birth, arg.Placement
+	if c.owns(row, arg.Directory) {
+		row.Directory, row.Placement = arg.Directory, arg.Placement
 		row.Placement.Time = c.now.UnixMilli()
 		c.own(c.tx.createObjectKey(arg.Object, c.now), row)
 	}

@@ -30,7 +30,7 @@ func cellsOf(s admin.State) (cells []admin.StateCell) {
 func (v *visit) drawObjects(m *worldMap, s admin.State) {
 	byNode, byRegion := map[perigee.NodeID]int{}, map[perigee.Region]int{}
 	for _, k := range s.Objects {
-		if k.Role == kv.KeptHome {
+		if k.Role == kv.KeptPrimary {
 			byNode[k.Node] += k.Keys
 		}
 	}

@@ -217,7 +217,7 @@ func TestDashboardSwitchesToAnotherNodeWhenItsNodeIsUnreachable(t *testing.T) {
 
 func TestFunctionListSortsFiltersAndPages(t *testing.T) {
 	c := newFakeCluster(3, 120)
-	c.functions[100].Holders = nil
+	c.functions[100].Replicas = nil
 	s := serve(t, c, Config{})
 	s.expect("/", "Live revision images-16 Unavailable")
 	s.expect("/functions?q=CHECKOUT", "Live revision checkout Errors")

@@ -67,7 +67,7 @@ func newFakeCluster(nodes, functions int) *fakeCluster {
 		f := admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: live}, URLs: []string{"https://" + name + ".example.com/"}}
 		for _, n := range []admin.NodeStatus{c.nodes[i%max(1, regions-1)], c.nodes[(i+1)%max(1, regions-1)]} {
 			n.Revisions[live.ID] = perigee.Warm
-			f.Holders = append(f.Holders, admin.Holder{Node: n.ID, Region: n.Region, State: n.State, Planned: true, Wanted: perigee.Warm, Warmth: perigee.Warm})
+			f.Replicas = append(f.Replicas, admin.Replica{Node: n.ID, Region: n.Region, State: n.State, Planned: true, Wanted: perigee.Warm, Warmth: perigee.Warm})
 		}
 		if i == 0 {
 			f.SplitStatus = &placement.Split{
@@ -126,13 +126,13 @@ func (c *fakeCluster) Function(_ context.Context, name string) (*admin.FunctionS
 	f := c.functions[at]
 	for age, state := range []string{admin.RevisionLive, admin.RevisionCandidate, admin.RevisionOld} {
 		f.Revisions = append(f.Revisions, admin.RevisionStatus{
-			ID: fakeRevision(name, age), Author: "k1", State: state, Created: f.Live.Created.AddDate(0, 0, -age), Nodes: []perigee.NodeID{f.Holders[0].Node},
+			ID: fakeRevision(name, age), Author: "k1", State: state, Created: f.Live.Created.AddDate(0, 0, -age), Nodes: []perigee.NodeID{f.Replicas[0].Node},
 			Commit: "4f2a9c1d07be", Message: "Keep the cart after a login " + c.text,
 		})
 	}
 	for _, n := range c.nodes {
 		v := placement.Verdict{Node: n.ID, Region: n.Region, State: n.State, Reason: placement.ReasonDraining}
-		if slices.ContainsFunc(f.Holders, func(h admin.Holder) bool { return h.Node == n.ID }) {
+		if slices.ContainsFunc(f.Replicas, func(h admin.Replica) bool { return h.Node == n.ID }) {
 			v.Chosen, v.Warm, v.Reason = true, true, placement.ReasonSurvives
 		}
 		f.Plan.Verdicts = append(f.Plan.Verdicts, v)
@@ -315,17 +315,17 @@ func (c *fakeCluster) Certs(context.Context) ([]admin.CertStatus, error) {
 
 func (c *fakeCluster) State(_ context.Context, function string) (admin.State, error) {
 	return admin.State{
-		Buckets: []kv.Kept{{Bucket: "carts", Node: "fra-1", Role: kv.KeptHome, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: kv.KeptCopy, Keys: 18204, Bytes: 41e6}},
+		Buckets: []kv.Kept{{Bucket: "carts", Node: "fra-1", Role: kv.KeptPrimary, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: kv.KeptCopy, Keys: 18204, Bytes: 41e6}},
 		Objects: []kv.Kept{
-			{Kind: kv.KindObjects, Bucket: "Basket", Node: "fra-1", Role: kv.KeptHome, Keys: 5120, Bytes: 63e6},
-			{Kind: kv.KindObjects, Bucket: "Basket", Node: "syd-1", Role: kv.KeptHome, Keys: 730, Bytes: 9e6, Cell: 1},
+			{Kind: kv.KindObjects, Bucket: "Basket", Node: "fra-1", Role: kv.KeptPrimary, Keys: 5120, Bytes: 63e6},
+			{Kind: kv.KindObjects, Bucket: "Basket", Node: "syd-1", Role: kv.KeptPrimary, Keys: 730, Bytes: 9e6, Cell: 1},
 		},
-		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StateHome: admin.StateHome{
-			Home:        perigee.Home{Node: "syd-1"},
+		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StatePrimary: admin.StatePrimary{
+			Primary:     perigee.Primary{Node: "syd-1"},
 			Replication: &kv.Replication{Guarantee: kv.GuaranteeMajority, Replicas: []kv.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
 			Warnings:    []string{"the replica of the state of " + function + "@1 on wdc-1 is unreachable"},
 		}}},
-		Homes: map[string]admin.StateHome{function: {Home: perigee.Home{Node: "fra-1"}, Replication: &kv.Replication{
+		Primaries: map[string]admin.StatePrimary{function: {Primary: perigee.Primary{Node: "fra-1"}, Replication: &kv.Replication{
 			Guarantee: kv.GuaranteeMajority, WriteLatency: 91e6, Replicas: []kv.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},
 	}, c.call()

@@ -169,7 +169,7 @@ func stateTab(v *visit, f *admin.FunctionStatus) page {
 	schedules := query[[]cron.Status]{"schedules", f.Name, ttl, func(ctx context.Context, c Cluster) ([]cron.Status, error) { return c.Schedules(ctx, f.Name) }}.start(v)
 	tab := struct {
 		State         result[admin.State]
-		Home          *admin.StateHome // nil = no primary
+		Primary       *admin.StatePrimary // nil = no primary
 		Cells         []admin.StateCell
 		Own, Internal []kv.Kept
 		Queues        result[[]queue.Status]
@@ -180,8 +180,8 @@ func stateTab(v *visit, f *admin.FunctionStatus) page {
 		Schedules: schedules(),
 	}
 	tab.Cells = cellsOf(tab.State.Value)
-	if primary, ok := tab.State.Value.Homes[f.Name]; ok {
-		tab.Home = &primary
+	if primary, ok := tab.State.Value.Primaries[f.Name]; ok {
+		tab.Primary = &primary
 	}
 	for _, b := range tab.State.Value.Buckets {
 		if strings.HasPrefix(b.Bucket, "_") {

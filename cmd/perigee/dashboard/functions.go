@@ -138,7 +138,7 @@ func severityHealth(s admin.Severity) health {
 func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *admin.Status) functionRow {
 	r := functionRow{FunctionStatus: f, Environment: environmentOf(f), Stats: stats, failing: int(100 * stats.ErrorRate())}
 	serving := false
-	for _, h := range f.Holders {
+	for _, h := range f.Replicas {
 		up := h.State == perigee.NodeAlive || h.State == perigee.NodeSuspect
 		serving = serving || (up && h.Warmth > perigee.Absent)
 		if h.Planned {

@@ -96,7 +96,7 @@ type nodeView struct {
 type replicaRow struct {
 	Function string
 	Revision perigee.RevisionID
-	admin.Holder
+	admin.Replica
 }
 
 const maxCertificateRows = 50
@@ -121,7 +121,7 @@ func nodePage(v *visit) page {
 	})
 	n.Functions, n.Certs = functions(), certs()
 	for _, f := range n.Functions.Value {
-		for _, h := range f.Holders {
+		for _, h := range f.Replicas {
 			if h.Node == id {
 				n.Replicas = append(n.Replicas, replicaRow{f.Name, f.Live.ID, h})
 			}

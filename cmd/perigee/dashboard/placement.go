@@ -32,7 +32,7 @@ type rule struct{ Key, Value string }
 
 type verdictRow struct {
 	placement.Verdict
-	Actual admin.Holder
+	Actual admin.Replica
 }
 
 func placementTab(v *visit, f *admin.FunctionStatus) page {
@@ -43,8 +43,8 @@ func placementTab(v *visit, f *admin.FunctionStatus) page {
 		Catalogue: v.catalogue.All(),
 	}
 	slices.SortFunc(t.Catalogue, func(a, b perigee.RegionInfo) int { return cmp.Compare(a.City, b.City) })
-	actual := map[perigee.NodeID]admin.Holder{}
-	for _, h := range f.Holders {
+	actual := map[perigee.NodeID]admin.Replica{}
+	for _, h := range f.Replicas {
 		actual[h.Node] = h
 	}
 	for _, chosen := range []bool{true, false} {

@@ -40,7 +40,7 @@ func withRequiredRegions(regions []string, p *perigee.Policy) []string {
 	}
 	require(1)
 	if p.Survive == perigee.SurviveRegion {
-		require(placement.BaseHolders)
+		require(placement.BaseReplicas)
 	}
 	return regions
 }

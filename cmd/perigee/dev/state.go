@@ -70,7 +70,7 @@ func saveState(ctx context.Context, p *admin.UserClient, file string) error {
 	return osfile.WriteAtomicFunc(file, func(f *os.File) error {
 		out := json.NewEncoder(f)
 		for _, b := range s.Buckets {
-			if b.Role != kv.KeptHome || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
+			if b.Role != kv.KeptPrimary || tracksTriggerProgress(b.Bucket) || b.Function == tour.CounterFunction {
 				continue
 			}
 			lines, err := p.ExportBucket(ctx, b)

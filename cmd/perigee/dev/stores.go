@@ -238,7 +238,7 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	return err
 }
 
-func isAtPrimary(k kv.Kept) bool { return k.Role == kv.KeptHome || k.Role == kv.KeptRemoved }
+func isAtPrimary(k kv.Kept) bool { return k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved }
 
 // versionOf returns a text that changes with a store, in any of its cells.
 func versionOf(s admin.State, store kv.Kept) (version string) {

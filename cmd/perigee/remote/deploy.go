@@ -152,10 +152,10 @@ func CanaryPending(s *admin.FunctionStatus) bool {
 	if r == nil || (r.Before == "" && (s.Function == nil || len(s.Kept) == 0)) || r.Stage == placement.StageStopped {
 		return false
 	}
-	against := 0 // includes the results that Rollout lacks, because Holders can be more recent
-	for _, h := range s.Holders {
-		justPassed := h.Planned && h.Trial == perigee.TrialNone && h.Warmth >= perigee.Held && !slices.Contains(r.Passed, h.Node)
-		if h.State == perigee.NodeAlive && (h.Trial == perigee.Trying || h.Trial == perigee.TrialFailed || justPassed) {
+	against := 0 // includes the results that Rollout lacks, because Replicas can be more recent
+	for _, h := range s.Replicas {
+		justPassed := h.Planned && h.Canary == perigee.CanaryNone && h.Warmth >= perigee.Held && !slices.Contains(r.Passed, h.Node)
+		if h.State == perigee.NodeAlive && (h.Canary == perigee.Trying || h.Canary == perigee.CanaryFailed || justPassed) {
 			against++
 		}
 	}
@@ -163,7 +163,7 @@ func CanaryPending(s *admin.FunctionStatus) bool {
 }
 
 // awaitSplit polls until a new split runs and the requested replicas of its candidate are ready, or the wait times
-// out. In the status that it returns, Holders describes the candidate.
+// out. In the status that it returns, Replicas describes the candidate.
 func awaitSplit(ctx context.Context, p *admin.UserClient, name string, candidate perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	start := time.Now()
 	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
@@ -175,10 +175,10 @@ func awaitSplit(ctx context.Context, p *admin.UserClient, name string, candidate
 		if err != nil {
 			return false // the next poll reports the error
 		}
-		for i, h := range f.Holders {
-			f.Holders[i].Warmth, f.Holders[i].Trial = perigee.Absent, perigee.TrialNone
+		for i, h := range f.Replicas {
+			f.Replicas[i].Warmth, f.Replicas[i].Canary = perigee.Absent, perigee.CanaryNone
 			if at := slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == h.Node }); at >= 0 {
-				f.Holders[i].Warmth, f.Holders[i].Trial = nodes[at].Revisions[candidate], nodes[at].Trials[candidate]
+				f.Replicas[i].Warmth, f.Replicas[i].Canary = nodes[at].Revisions[candidate], nodes[at].Canaries[candidate]
 			}
 		}
 		show.ShowPending("warm on %s", ReplicaReadiness(f))
@@ -210,7 +210,7 @@ func RolloutStopped(s *admin.FunctionStatus, id perigee.RevisionID) bool {
 func ReplicaReadiness(s *admin.FunctionStatus) string {
 	var missing []string
 	warm, wanted, cold := 0, 0, 0
-	for _, h := range s.Holders {
+	for _, h := range s.Replicas {
 		switch h.Wanted {
 		case perigee.Warm:
 			wanted++

@@ -10,16 +10,16 @@ import (
 
 // Replicas that are meant to stay cold are not waited for.
 func TestReadinessTextShowsWhichReplicasAreReady(t *testing.T) {
-	holder := func(id perigee.NodeID, has, wanted perigee.Warmth) admin.Holder {
-		return admin.Holder{Node: id, Warmth: has, Wanted: wanted, Planned: wanted > perigee.Absent}
+	replica := func(id perigee.NodeID, has, wanted perigee.Warmth) admin.Replica {
+		return admin.Replica{Node: id, Warmth: has, Wanted: wanted, Planned: wanted > perigee.Absent}
 	}
-	for want, holders := range map[string][]admin.Holder{
-		"1 of 1":                {holder("a", perigee.Warm, perigee.Warm), holder("b", perigee.Warm, perigee.Absent)},
-		"1 of 2: waiting for b": {holder("a", perigee.Warm, perigee.Warm), holder("b", perigee.Held, perigee.Warm)},
-		"1 of 1, stored but not loaded on 1 more":                {holder("a", perigee.Warm, perigee.Warm), holder("b", perigee.Held, perigee.Held)},
-		"0 of 0, stored but not loaded on 2 more: waiting for b": {holder("a", perigee.Held, perigee.Held), holder("b", perigee.Absent, perigee.Held)},
+	for want, replicas := range map[string][]admin.Replica{
+		"1 of 1":                {replica("a", perigee.Warm, perigee.Warm), replica("b", perigee.Warm, perigee.Absent)},
+		"1 of 2: waiting for b": {replica("a", perigee.Warm, perigee.Warm), replica("b", perigee.Held, perigee.Warm)},
+		"1 of 1, stored but not loaded on 1 more":                {replica("a", perigee.Warm, perigee.Warm), replica("b", perigee.Held, perigee.Held)},
+		"0 of 0, stored but not loaded on 2 more: waiting for b": {replica("a", perigee.Held, perigee.Held), replica("b", perigee.Absent, perigee.Held)},
 	} {
-		if got := ReplicaReadiness(&admin.FunctionStatus{Holders: holders}); got != want {
+		if got := ReplicaReadiness(&admin.FunctionStatus{Replicas: replicas}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
@@ -27,8 +27,8 @@ func TestReadinessTextShowsWhichReplicasAreReady(t *testing.T) {
 
 // A node recomputes its rollouts, by which it also routes, a moment after the result of a canary.
 func TestCanaryIsPendingUntilTheRolloutShowsItsResult(t *testing.T) {
-	passed := admin.Holder{Node: "a", State: perigee.NodeAlive, Warmth: perigee.Warm, Wanted: perigee.Warm, Planned: true}
-	s := &admin.FunctionStatus{Holders: []admin.Holder{passed}, Rollout: &placement.Rollout{Stage: placement.StageOne, Before: "old", Canary: "a"}}
+	passed := admin.Replica{Node: "a", State: perigee.NodeAlive, Warmth: perigee.Warm, Wanted: perigee.Warm, Planned: true}
+	s := &admin.FunctionStatus{Replicas: []admin.Replica{passed}, Rollout: &placement.Rollout{Stage: placement.StageOne, Before: "old", Canary: "a"}}
 	if !CanaryPending(s) {
 		t.Error("the deploy would end while the rollout still waits for the canary")
 	}

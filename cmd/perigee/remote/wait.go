@@ -29,7 +29,7 @@ func (w WaitCondition) Satisfied(s *admin.FunctionStatus) bool {
 
 // countReplicas counts the live planned replicas in the place, and how many of them are ready.
 func (w WaitCondition) countReplicas(s *admin.FunctionStatus) (planned, warm int) {
-	for _, h := range s.Holders {
+	for _, h := range s.Replicas {
 		if !h.Planned || h.State != perigee.NodeAlive || (w.RegionOrGroup != "" && string(h.Region) != w.RegionOrGroup && !slices.Contains(h.Groups, w.RegionOrGroup)) {
 			continue
 		}

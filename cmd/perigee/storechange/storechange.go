@@ -54,8 +54,8 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 	}
 	if changes := compare(live, next, deleted); len(changes) > 0 {
 		s, err := c.State(ctx, live.Name)
-		_, primarySilent := s.Missing[s.Homes[live.Name].Node]
-		unknown := err != nil || primarySilent || s.Homes[live.Name].Trouble != "" || s.NATS != ""
+		_, primarySilent := s.Missing[s.Primaries[live.Name].Node]
+		unknown := err != nil || primarySilent || s.Primaries[live.Name].Trouble != "" || s.NATS != ""
 		for _, cell := range s.Cells {
 			unknown = unknown || cell.Trouble != ""
 		}
@@ -107,7 +107,7 @@ func Removal(m *perigee.Manifest, now time.Time) string {
 // Find returns the entry of a store on its primary, or else on a replica. The sizes of a namespace are the sums over its cells.
 func Find(s admin.State, kind, stored string) (found kv.Kept, ok bool) {
 	counted := map[uint16]bool{}
-	for _, role := range []string{kv.KeptNATS, kv.KeptHome, kv.KeptRemoved, kv.KeptCopy} {
+	for _, role := range []string{kv.KeptNATS, kv.KeptPrimary, kv.KeptRemoved, kv.KeptCopy} {
 		for _, k := range s.All() {
 			switch {
 			case k.Kind != kind || k.Bucket != stored || k.Role != role || counted[k.Cell]:

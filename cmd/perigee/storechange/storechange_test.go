@@ -23,7 +23,7 @@ func (c cluster) State(context.Context, string) (s admin.State, _ error) {
 		return s, c.err
 	}
 	kept := func(kind string) []kv.Kept {
-		return []kv.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: kv.KeptHome, Keys: 1, Bytes: 2048}}
+		return []kv.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: kv.KeptPrimary, Keys: 1, Bytes: 2048}}
 	}
 	return admin.State{Buckets: kept(""), Databases: kept(kv.KindSQL), Blobs: kept(kv.KindBlob), Objects: kept(kv.KindObjects)}, nil
 }

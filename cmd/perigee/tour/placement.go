@@ -33,7 +33,7 @@ func Placement(ctx context.Context, f *devcluster.Cluster, dir string, stdout, s
 	t := &runner{cluster: f, functionName: m.Name, out: stdout, clients: map[perigee.NodeID]*http.Client{}}
 	defer t.close()
 	show := display.NewProgress(stderr)
-	m.Placement = perigee.Policy{Max: placement.BaseHolders} // otherwise every region would soon have a replica
+	m.Placement = perigee.Policy{Max: placement.BaseReplicas} // otherwise every region would soon have a replica
 	if err := t.deploy(ctx, m, archive, show); err != nil {
 		return err
 	}

@@ -76,7 +76,7 @@ func Routes(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 }
 
 func counterPrimary(f *devcluster.Cluster) *devcluster.Member {
-	if claims := f.Members()[0].View().Desired.Homes[CounterFunction]; len(claims) > 0 {
+	if claims := f.Members()[0].View().Desired.Primaries[CounterFunction]; len(claims) > 0 {
 		return f.Member(claims[0].Node)
 	}
 	return nil

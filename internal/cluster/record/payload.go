@@ -26,7 +26,7 @@ const (
 	KindWeb      Kind = "web"
 	KindSecret   Kind = "secret"
 	KindPurge    Kind = "purge"
-	KindHome     Kind = "home"
+	KindPrimary  Kind = "home"
 	KindGood     Kind = "good"
 	KindBackup   Kind = "backup"
 
@@ -59,8 +59,8 @@ func (k Kind) newPayload() Payload {
 		return new(Secret)
 	case KindPurge:
 		return new(Purge)
-	case KindHome:
-		return new(Home)
+	case KindPrimary:
+		return new(Primary)
 	case KindGood:
 		return new(GoodRevision)
 	case KindBackup:
@@ -356,8 +356,8 @@ type Purge struct {
 	perigee.PurgeMatch
 }
 
-// Home declares the signing node to be the primary for a function's key-value storage. The highest Number wins.
-type Home struct {
+// Primary declares the signing node to be the primary for a function's key-value storage. The highest Number wins.
+type Primary struct {
 	Function string         `json:"function"`
 	Number   uint64         `json:"number"`
 	Standby  perigee.NodeID `json:"standby,omitempty"` // the node that keeps a replica, if any
@@ -416,7 +416,7 @@ const (
 
 func (*Backup) kind() Kind        { return KindBackup }
 func (*GoodRevision) kind() Kind  { return KindGood }
-func (*Home) kind() Kind          { return KindHome }
+func (*Primary) kind() Kind       { return KindPrimary }
 func (*Purge) kind() Kind         { return KindPurge }
 func (*Secret) kind() Kind        { return KindSecret }
 func (*SharedTLSData) kind() Kind { return KindWeb }

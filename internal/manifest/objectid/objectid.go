@@ -3,7 +3,7 @@
 //	bytes 0-19   random, or derived from the namespace, the jurisdiction and a name
 //	byte  20     1 for a unique ID, 2 for one that is derived from a name
 //	byte  21     the Jurisdiction
-//	bytes 22-23  the birth cell of a unique ID, big-endian; 0 for the directory of its jurisdiction
+//	bytes 22-23  the directory of a unique ID, big-endian; 0 for the directory of its jurisdiction
 //	bytes 24-31  a checksum of the namespace and the other bytes
 //
 // An ID depends on neither the function's nor the class's name, so it survives a rename and a restore under another name.
@@ -71,7 +71,7 @@ func New(namespace string, j Jurisdiction) ID {
 	return id.complete(namespace, kindUnique, j, 0)
 }
 
-// InCell returns a unique ID with the same random bytes and another birth cell.
+// InCell returns a unique ID with the same random bytes and another directory.
 func (id ID) InCell(namespace string, cell uint16) ID {
 	return id.complete(namespace, kindUnique, id.Jurisdiction(), cell)
 }

@@ -93,7 +93,7 @@ func (r *run) victim() *machine {
 
 func (r *run) primary() (primary *machine) {
 	r.await("a primary", func() error {
-		id := r.state().Homes[club].Node
+		id := r.state().Primaries[club].Node
 		for _, m := range r.fleet.members() {
 			if m.ID == id {
 				primary = m

@@ -98,7 +98,7 @@ func (r *run) loseNode() { r.lose(r.victim()) }
 func (r *run) loseMajority() {
 	var replicas []*machine
 	r.await("three replicas", func() error {
-		g := r.state().Homes[club].Replication
+		g := r.state().Primaries[club].Replication
 		replicas = filter(r.fleet.members(), func(m *machine) bool {
 			return g != nil && slices.ContainsFunc(g.Replicas, func(c kv.Replica) bool { return c.Node == m.ID })
 		})

@@ -109,7 +109,7 @@ func (s *shop) settle(t *testing.T) (primary *devcluster.Member) {
 		}
 
 		stores, err := s.Operator().State(t.Context(), "shop")
-		home := stores.Homes["shop"]
+		home := stores.Primaries["shop"]
 		if err != nil || currentVoters(home.Replication) < len(s.Members()) {
 			return fmt.Errorf("the data is not replicated: %+v, %v", home.Replication, err)
 		}

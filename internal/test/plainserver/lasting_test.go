@@ -186,7 +186,7 @@ func (s *server) awaitLoadedEverywhere() {
 	for _, m := range s.cluster.Members() {
 		poll.Within(s.t, patience, "a loaded standby", func() bool {
 			status, _, err := m.Client().Function(s.t.Context(), s.name())
-			return err == nil && status.Ready() && len(status.Holders) == 2 && status.Holders[0].Stopped != status.Holders[1].Stopped
+			return err == nil && status.Ready() && len(status.Replicas) == 2 && status.Replicas[0].Stopped != status.Replicas[1].Stopped
 		})
 	}
 }

@@ -121,10 +121,10 @@ func (c *Cluster) config(id perigee.NodeID) kv.Config {
 			return c.View().Observed.Nodes[perigee.NodeID(r.Header.Get("From"))].NodeClaims, true
 		},
 		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-			c.Claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
+			c.Claim(function, &perigee.Primary{Node: id, Number: number, Standby: standby, Since: time.Now()})
 			return nil
 		},
-		ClaimCell: func(_ context.Context, key perigee.CellKey, h perigee.Home) error {
+		ClaimCell: func(_ context.Context, key perigee.CellKey, h perigee.Primary) error {
 			h.Node, h.Since = id, time.Now()
 			c.ClaimCell(key, &h)
 			return nil
@@ -162,7 +162,7 @@ func (c *Cluster) CheckSpace() error {
 func (c *Cluster) AwaitMajority(function string) {
 	c.t.Helper()
 	poll.NoError(c.t, time.Minute, "three voters", func() error {
-		h := group.KeyNamed(function).LatestHome(c.View())
+		h := group.KeyNamed(function).LatestPrimary(c.View())
 		if h == nil || c.process(h.Node) == nil {
 			return fmt.Errorf("the primary does not run: %+v", h)
 		}

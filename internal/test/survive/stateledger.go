@@ -125,7 +125,7 @@ func checkCanariesPassed(ctx context.Context, m *nodeProcess) error {
 	}
 	nodes, err := m.operator.Nodes(ctx)
 	if f.Rollout != nil || slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool {
-		return n.Revisions[f.Live.ID] != perigee.Warm || n.Trials[f.Live.ID] != perigee.TrialNone
+		return n.Revisions[f.Live.ID] != perigee.Warm || n.Canaries[f.Live.ID] != perigee.CanaryNone
 	}) {
 		return fmt.Errorf("%s has not passed its canary run on all nodes", ledgerFunction)
 	}

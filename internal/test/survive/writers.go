@@ -268,7 +268,7 @@ func (u *upgradeTest) writeFailedCanary(ctx context.Context, number uint64) ([]s
 
 // canaryFailed reports whether a revision failed its canary on any node.
 func canaryFailed(nodes []admin.NodeStatus, id perigee.RevisionID) bool {
-	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.Trials[id] == perigee.TrialFailed })
+	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.Canaries[id] == perigee.CanaryFailed })
 }
 
 // writeUsage invokes a function to increase its usage counters.

@@ -25,9 +25,9 @@ func New(m perigee.Manifest) *Shared {
 		Desired: &perigee.Desired{
 			Functions:     map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
 			Regions:       perigee.BuiltinRegions(),
-			Homes:         map[string][]*perigee.Home{},
-			CellHomes:     map[perigee.CellKey][]*perigee.Home{},
-			DeletedGroups: map[string][]*perigee.Home{},
+			Primaries:     map[string][]*perigee.Primary{},
+			CellPrimaries: map[perigee.CellKey][]*perigee.Primary{},
+			DeletedGroups: map[string][]*perigee.Primary{},
 			Revoked:       map[perigee.NodeID]bool{},
 		},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
@@ -70,8 +70,8 @@ func (s *Shared) Change(edit func(*perigee.Desired, *perigee.Observed)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d, o := *s.view.Desired, *s.view.Observed
-	d.Functions, d.Homes, d.Revoked, o.Nodes = maps.Clone(d.Functions), maps.Clone(d.Homes), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
-	d.CellHomes, d.DeletedGroups = maps.Clone(d.CellHomes), maps.Clone(d.DeletedGroups)
+	d.Functions, d.Primaries, d.Revoked, o.Nodes = maps.Clone(d.Functions), maps.Clone(d.Primaries), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
+	d.CellPrimaries, d.DeletedGroups = maps.Clone(d.CellPrimaries), maps.Clone(d.DeletedGroups)
 	edit(&d, &o)
 	s.view = &perigee.View{Desired: &d, Observed: &o}
 	for _, c := range s.watchers {
@@ -91,45 +91,47 @@ func (s *Shared) ChangePeer(id perigee.NodeID, edit func(*perigee.Peer)) {
 }
 
 // Claim records a node's claim to be a function's primary, or the marker of a deleted group.
-func (s *Shared) Claim(function string, h *perigee.Home) {
+func (s *Shared) Claim(function string, h *perigee.Primary) {
 	s.Change(func(d *perigee.Desired, _ *perigee.Observed) {
-		claims := WithClaim(d.Homes[function], h)
+		claims := WithClaim(d.Primaries[function], h)
 		if h.ClosedAt != 0 {
-			d.DeletedGroups[function] = append([]*perigee.Home{h}, d.DeletedGroups[function]...)
+			d.DeletedGroups[function] = append([]*perigee.Primary{h}, d.DeletedGroups[function]...)
 		}
 		for _, marker := range d.DeletedGroups[function] {
-			claims = slices.DeleteFunc(claims, func(c *perigee.Home) bool { return c.Number <= marker.Number })
+			claims = slices.DeleteFunc(claims, func(c *perigee.Primary) bool { return c.Number <= marker.Number })
 		}
 
-		d.Homes[function] = claims
+		d.Primaries[function] = claims
 		if len(claims) == 0 {
-			delete(d.Homes, function)
+			delete(d.Primaries, function)
 		}
 	})
 }
 
 // ClaimCell is Claim for any of a function's groups.
-func (s *Shared) ClaimCell(key perigee.CellKey, h *perigee.Home) {
+func (s *Shared) ClaimCell(key perigee.CellKey, h *perigee.Primary) {
 	if key.Cell == 0 {
 		s.Claim(key.Function, h)
 		return
 	}
-	s.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.CellHomes[key] = WithClaim(d.CellHomes[key], h) })
+	s.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		d.CellPrimaries[key] = WithClaim(d.CellPrimaries[key], h)
+	})
 }
 
 // AddCell records a cell that its anchor leads, without starting it. The function must have a primary.
 func (s *Shared) AddCell(function string, c perigee.Cell) {
-	h := *s.View().Desired.Homes[function][0]
+	h := *s.View().Desired.Primaries[function][0]
 	c.Region = Claims(c.Anchor).Region
 	h.Cells = h.Cells.With(c)
 	s.Claim(function, &h)
-	s.ClaimCell(perigee.CellKey{Function: function, Cell: c.Number}, &perigee.Home{Node: c.Anchor, Number: h.Number})
+	s.ClaimCell(perigee.CellKey{Function: function, Cell: c.Number}, &perigee.Primary{Node: c.Anchor, Number: h.Number})
 }
 
 // WithClaim returns the latest claim of each node, with the highest number first.
-func WithClaim(claims []*perigee.Home, h *perigee.Home) []*perigee.Home {
-	claims = append(slices.DeleteFunc(slices.Clone(claims), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
-	slices.SortStableFunc(claims, func(a, b *perigee.Home) int {
+func WithClaim(claims []*perigee.Primary, h *perigee.Primary) []*perigee.Primary {
+	claims = append(slices.DeleteFunc(slices.Clone(claims), func(o *perigee.Primary) bool { return o.Node == h.Node }), h)
+	slices.SortStableFunc(claims, func(a, b *perigee.Primary) int {
 		return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
 	})
 	return claims

@@ -8,12 +8,12 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// census compares the cells of a function one after another. It finds the Durable Objects that have left their birth cell and
+// census compares the cells of a function one after another. It finds the Durable Objects that have left their directory and
 // are in no other. An ID includes a checksum of its namespace, so it is enough as a key.
 type census map[store.ObjectID]whereabouts
 
 type whereabouts struct {
-	location uint16 // the cell that the birth cell names
+	location uint16 // the cell that the directory names
 	found    bool   // some cell has a copy
 }
 

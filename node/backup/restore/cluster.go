@@ -123,8 +123,8 @@ func FuturePrimary(ctx context.Context, p *admin.UserClient, m *perigee.Manifest
 		return "", fmt.Errorf("no running node may store the state of %s: see `perigee node ls`", m.Name)
 	}
 	rank := func(n admin.NodeStatus) int {
-		planned := slices.Contains(plan.Holders, n.ID)
-		return slices.Index([]bool{n.ID == s.Homes[m.Name].Node, planned && n.Self, planned, true}, true)
+		planned := slices.Contains(plan.Replicas, n.ID)
+		return slices.Index([]bool{n.ID == s.Primaries[m.Name].Node, planned && n.Self, planned, true}, true)
 	}
 	return slices.MinFunc(nodes, func(a, b admin.NodeStatus) int { return rank(a) - rank(b) }).ID, nil
 }

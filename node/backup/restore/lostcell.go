@@ -23,7 +23,7 @@ import (
 
 // An object that has moved into a lost cell since the backup is in the backup of another cell, which survives and is not loaded.
 // So the lost cell receives every object that the survivors had then and lack now. Some of those were deleted instead. The
-// reconciliation of the cells tells them apart, because a surviving owner or birth cell always wins against a restored copy.
+// reconciliation of the cells tells them apart, because a surviving owner or directory always wins against a restored copy.
 
 // sendLostCells loads the lost cells of the functions that have surviving ones, and returns the source's other offers.
 func (r *resumption) sendLostCells(ctx context.Context, s *Source, needs []admin.RestoreNeed) (others []admin.RestoreNeed, err error) {
@@ -118,9 +118,9 @@ func (c *lostCell) adopt(to *store.DB, from *store.Tx, cell uint16, isPresent fu
 	})
 }
 
-// takes chooses one of the lost cells for an object: its birth cell, or else the first that its jurisdiction allows.
+// takes chooses one of the lost cells for an object: its directory, or else the first that its jurisdiction allows.
 func (c *lostCell) takes(o store.Owner) bool {
-	i := slices.IndexFunc(c.lost, func(k group.Key) bool { return k.Cell == o.Birth })
+	i := slices.IndexFunc(c.lost, func(k group.Key) bool { return k.Cell == o.Directory })
 	if i < 0 {
 		i = slices.IndexFunc(c.lost, func(k group.Key) bool { return k.Jurisdiction() == objectid.ID(o.ID()).ApparentJurisdiction() })
 	}

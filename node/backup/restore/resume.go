@@ -155,10 +155,10 @@ func (r *resumption) warnOfUnknownCells(ctx context.Context) {
 			}
 			cells = slices.DeleteFunc(cells, func(name string) bool {
 				_, listed := present.Cells[name]
-				listed = listed || slices.Contains(present.Homes[fn.Name].RetiredCells, group.KeyNamed(name).Cell)
+				listed = listed || slices.Contains(present.Primaries[fn.Name].RetiredCells, group.KeyNamed(name).Cell)
 				return listed || slices.Contains(r.Pending, name) || r.delivered[deliveredItem{function: name}] // the records may lag
 			})
-			if len(cells) > 0 && present.Homes[fn.Name].Node != "" {
+			if len(cells) > 0 && present.Primaries[fn.Name].Node != "" {
 				r.Warn("%s has cells that the cluster does not know (%s), so their Durable Objects were not loaded: return the whole function to this backup with `perigee restore %[1]s --function %[3]s`",
 					s.Path, strings.Join(cells, ", "), fn.Name)
 			}

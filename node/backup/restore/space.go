@@ -19,7 +19,7 @@ func SpaceOf(s admin.State, m *perigee.Manifest, kind, stored string) (space Spa
 		space = Space{Limit: blob.SizeLimit(m.Blobs[own.Name]), Setting: own.Key() + ".size"}
 	}
 	for _, k := range s.All() {
-		if k.Kind == kind && k.Bucket == stored && k.Role == kv.KeptHome {
+		if k.Kind == kind && k.Bucket == stored && k.Role == kv.KeptPrimary {
 			if k.Location != "" {
 				return Space{}
 			}

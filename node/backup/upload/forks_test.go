@@ -19,14 +19,14 @@ import (
 
 // takeImage copies the disk of fra, and returns a function that starts the stopped node from that copy.
 func (w *world) takeImage() (boot func()) {
-	disk, image, records, claims := filepath.Join(w.Dir, "fra"), w.t.TempDir(), w.records.Load(), w.View().Desired.Homes[function]
+	disk, image, records, claims := filepath.Join(w.Dir, "fra"), w.t.TempDir(), w.records.Load(), w.View().Desired.Primaries[function]
 	w.stop("fra")
 	w.must(os.CopyFS(image, os.DirFS(disk)))
 	w.start("fra")
 	return func() {
 		w.must(errors.Join(os.RemoveAll(disk), os.CopyFS(disk, os.DirFS(image))))
 		w.records.Store(records)
-		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = claims })
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Primaries[function] = claims })
 		w.start("fra")
 	}
 }

@@ -98,7 +98,7 @@ func succeeds(s replica.Status, lowestGroup uint64, p replica.Position) bool {
 // again, which does not start a new generation.
 func (u *groupUploader) lowestGroup() uint64 {
 	key := group.KeyOf(u.replica)
-	h := group.LatestHome(u.d.cfg.View(), key.Function)
+	h := group.LatestPrimary(u.d.cfg.View(), key.Function)
 	if h == nil || key.Cell == 0 {
 		return 0
 	}

@@ -41,7 +41,7 @@ func hasChanged(before, now *perigee.View, function string) bool {
 	if a, b := before.Desired.Functions[function], now.Desired.Functions[function]; a == nil || b == nil || a.Live.ID != b.Live.ID {
 		return true
 	}
-	a, b := group.LatestHome(before, function), group.LatestHome(now, function)
+	a, b := group.LatestPrimary(before, function), group.LatestPrimary(now, function)
 	return a == nil || b == nil || !slices.Equal(a.Cells.All(), b.Cells.All())
 }
 

@@ -222,7 +222,7 @@ func isInUse(v *perigee.View, key group.Key) bool {
 	if v.Desired.Functions[key.Function] == nil {
 		return false
 	}
-	if group.LatestHome(v, key.Function) == nil {
+	if group.LatestPrimary(v, key.Function) == nil {
 		return len(v.Desired.DeletedGroups[key.Function]) == 0
 	}
 

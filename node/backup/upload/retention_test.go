@@ -82,9 +82,9 @@ func TestBackupOfDeletedGroupExpiresAlthoughItsNameIsReused(t *testing.T) {
 	}
 	wantInUse("before any record", true, true)
 
-	cluster.Claim("shop", &perigee.Home{Node: "fra", Number: 1 << 44, ClosedAt: 9})
+	cluster.Claim("shop", &perigee.Primary{Node: "fra", Number: 1 << 44, ClosedAt: 9})
 	wantInUse("without a new group", false, false)
 
-	cluster.Claim("shop", &perigee.Home{Node: "fra", Number: 3 << 44})
+	cluster.Claim("shop", &perigee.Primary{Node: "fra", Number: 3 << 44})
 	wantInUse("with a new group", true, false)
 }

@@ -267,7 +267,7 @@ func mergeForks(list, more []admin.BackupFork) []admin.BackupFork {
 
 func stateProgress(v *perigee.View, b gossip.Backup, function string, reports map[perigee.NodeID]DestinationReport) admin.BackupProgress {
 	key := group.KeyNamed(function)
-	h := key.LatestHome(v)
+	h := key.LatestPrimary(v)
 	switch {
 	case h == nil && key.AwaitsRestore(v):
 		return unreported(b, b.Since, "its state has not been restored yet")

@@ -30,7 +30,7 @@ func TestNextPrimaryUploadsWhatItsPredecessorCouldNot(t *testing.T) {
 	w.put("during the outage", nil)
 	w.awaitFailure("out of order")
 	w.awaitSleep(true)
-	primary := group.LatestHome(w.View(), function).Node
+	primary := group.LatestPrimary(w.View(), function).Node
 	w.stop(primary)
 	w.ChangePeer(primary, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 	w.put("after the failover", nil)

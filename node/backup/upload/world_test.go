@@ -143,7 +143,7 @@ func (w *world) replaceGroup(id perigee.NodeID) {
 	db, err := st.Replicas.Stage()
 	w.must(err)
 	defer st.Replicas.Discard(db)
-	w.must(groups.CreateGroup(st, group.Main(function), group.NextGeneration(group.LatestHome(w.View(), function)), db))
+	w.must(groups.CreateGroup(st, group.Main(function), group.NextGeneration(group.LatestPrimary(w.View(), function)), db))
 }
 
 // onPrimary repeats f until it succeeds.

@@ -18,7 +18,7 @@ import (
 func (s *StateSurvey) Groups(filter string) []group.Key {
 	keys := slices.DeleteFunc(group.Keys(s.View), func(key group.Key) bool {
 		isSelected := filter == "" || filter == key.Function || filter == key.String()
-		return !isSelected || (key.Cell == 0 && key.LatestHome(s.View) == nil) || s.hasRetired(key)
+		return !isSelected || (key.Cell == 0 && key.LatestPrimary(s.View) == nil) || s.hasRetired(key)
 	})
 	slices.SortFunc(keys, func(a, b group.Key) int {
 		return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Cell, b.Cell))
@@ -29,7 +29,7 @@ func (s *StateSurvey) Groups(filter string) []group.Key {
 // hasRetired reports whether any node knows that a cell has retired. Nodes delete their replicas as they hear of that, which may
 // be before this one does, so the cell would seem lost.
 func (s *StateSurvey) hasRetired(key group.Key) bool {
-	h := key.LatestHome(s.View)
+	h := key.LatestPrimary(s.View)
 	if key.Cell == 0 || h == nil {
 		return false
 	}

@@ -18,8 +18,8 @@ func withCell(cell perigee.Cell, ids ...perigee.NodeID) *StateSurvey {
 	for _, p := range s.View.Observed.Nodes {
 		p.Region = "wdc"
 	}
-	s.View.Desired.Homes["shop"][0].Cells = &perigee.CellRegistry{Cells: []perigee.Cell{cell}}
-	s.View.Desired.CellHomes = map[perigee.CellKey][]*perigee.Home{perigee.CellKey(key): {{Node: ids[0], Number: 1 << 50}}}
+	s.View.Desired.Primaries["shop"][0].Cells = &perigee.CellRegistry{Cells: []perigee.Cell{cell}}
+	s.View.Desired.CellPrimaries = map[perigee.CellKey][]*perigee.Primary{perigee.CellKey(key): {{Node: ids[0], Number: 1 << 50}}}
 	var members []kv.Replica
 	for _, id := range ids {
 		members = append(members, kv.Replica{Node: id, Voter: true, Current: true})
@@ -61,7 +61,7 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 
 func TestCellThatOtherNodesKnowToBeRetiredIsNotLost(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
-	current := group.IDOf(group.KeyNamed("shop@1").LatestHome(s.View))
+	current := group.IDOf(group.KeyNamed("shop@1").LatestPrimary(s.View))
 
 	// The retirement of an earlier group says nothing about the one that has taken its number.
 	for closed, isLost := range map[uint64]bool{current: false, current - 1: true} {
@@ -76,14 +76,14 @@ func TestCellThatOtherNodesKnowToBeRetiredIsNotLost(t *testing.T) {
 func TestTroubleOfACellAdvisesPromotingItsFunction(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
 	s.kill("x", "y")
-	if got := s.Home("shop@1").Trouble; !strings.Contains(got, "`perigee state promote shop`") {
+	if got := s.Primary("shop@1").Trouble; !strings.Contains(got, "`perigee state promote shop`") {
 		t.Errorf("got %q", got)
 	}
 }
 
 func TestCellThatAwaitsItsRestoreIsUnavailable(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x")
-	s.View.Desired.CellHomes = nil
+	s.View.Desired.CellPrimaries = nil
 	snapshot := Snapshot{View: s.View}
 	snapshot.PendingRestores = []admin.RestoreNeed{{Function: "shop@1", Node: "x", State: true}}
 	got := append(s.warnings(time.Now()), snapshot.pendingCellProblems()...)
@@ -104,8 +104,8 @@ func TestAdviceForManyCellsNamesTheirFunctionUnlessItDeletes(t *testing.T) {
 	d := s.View.Desired
 	for number := uint16(2); number <= 4; number++ {
 		key := group.Key{Function: "shop", Cell: number}
-		d.Homes["shop"][0].Cells = d.Homes["shop"][0].Cells.With(perigee.Cell{Number: number})
-		d.CellHomes[perigee.CellKey(key)] = d.CellHomes[perigee.CellKey{Function: "shop", Cell: 1}]
+		d.Primaries["shop"][0].Cells = d.Primaries["shop"][0].Cells.With(perigee.Cell{Number: number})
+		d.CellPrimaries[perigee.CellKey(key)] = d.CellPrimaries[perigee.CellKey{Function: "shop", Cell: 1}]
 		for _, id := range []perigee.NodeID{"x", "y", "z"} {
 			s.Reports[id].Cells[key.String()] = s.Reports[id].Cells["shop@1"]
 		}

@@ -40,7 +40,7 @@ func (s *StateSurvey) DistantReplicaHints(functions ...*perigee.Function) (out [
 // replicaAdvice returns the measured wait of a function's writes with its cause and remedies, or "" if it is short.
 func (s *StateSurvey) replicaAdvice(fn *perigee.Function) (wait time.Duration, advice string) {
 	m := &fn.Live.Manifest
-	if len(s.View.Desired.Homes[fn.Name]) == 0 || !writesInRequests(m) || m.Replication == perigee.ReplicationAsync {
+	if len(s.View.Desired.Primaries[fn.Name]) == 0 || !writesInRequests(m) || m.Replication == perigee.ReplicationAsync {
 		return 0, ""
 	}
 	r := s.replication(fn.Name)

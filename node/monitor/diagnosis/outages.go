@@ -115,7 +115,7 @@ func whyNoNodeCanRun(v *perigee.View, fn *perigee.Function) string {
 		return ""
 	}
 	plan := placement.NewPlanner(v).Plan(fn)
-	if len(plan.Holders) > 0 {
+	if len(plan.Replicas) > 0 {
 		return ""
 	}
 	return strings.Join(plan.Unsatisfied, "; ")

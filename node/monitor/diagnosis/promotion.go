@@ -11,7 +11,7 @@ import (
 
 // ChoosePromotion returns the node to promote, given the operator's choice, which may be "". If no promotion is needed,
 // it returns the present primary.
-func (s *StateSurvey) ChoosePromotion(function string, h admin.StateHome, at perigee.NodeID, force bool) (_ perigee.NodeID, needed bool, _ error) {
+func (s *StateSurvey) ChoosePromotion(function string, h admin.StatePrimary, at perigee.NodeID, force bool) (_ perigee.NodeID, needed bool, _ error) {
 	if at != "" && !s.isUp(at) {
 		return "", false, fmt.Errorf("%s is not a running node: see `perigee node ls`", at)
 	}
@@ -19,10 +19,10 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StateHome, at per
 	if h.Replication != nil && !s.ReplicaOn(h.Replication.Primary, function).Damaged {
 		primary = h.Replication.Primary
 	}
-	if slow := s.slowVoter(&h.Home, h.Replication); primary == "" && slow != "" && !force && s.View.Observed.Nodes[slow].State == perigee.NodeAlive && !s.canElect(h.Replication, function) {
+	if slow := s.slowVoter(&h.Primary, h.Replication); primary == "" && slow != "" && !force && s.View.Observed.Nodes[slow].State == perigee.NodeAlive && !s.canElect(h.Replication, function) {
 		return "", false, fmt.Errorf("%s did not respond, but may still be running: try again in a few seconds, or use --force to fail over anyway", slow)
 	}
-	_, primaryErr := kv.Home(s.View, function) // set if the placement forbids the primary
+	_, primaryErr := kv.Primary(s.View, function) // set if the placement forbids the primary
 	switch {
 	case primary == "" || (force && (at != primary || s.RivalPrimaries(function) != nil)):
 	case at == primary || (at == "" && h.Replication.Guarantee == kv.GuaranteeMajority):

@@ -78,7 +78,7 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 // discarded with the copy of cell 0.
 func (s *StateSurvey) isPartOfOtherCopy(c group.AsideCopy) bool {
 	key := group.KeyNamed(c.Function)
-	h := group.LatestHome(s.View, key.Function)
+	h := group.LatestPrimary(s.View, key.Function)
 	if key.Cell == 0 || c.Rule != "" || h == nil || h.Cells == nil || h.Cells.Since == c.Note.Era {
 		return false
 	}

@@ -24,7 +24,7 @@ func (s *StateSurvey) placementHints() (out []admin.Problem) {
 	var fixed []string
 	canMove := len(s.View.Observed.Nodes) > 1
 	for _, fn := range s.View.Desired.ByName() {
-		if len(s.View.Desired.Homes[fn.Name]) == 0 || !fn.Live.Manifest.KeepsState() {
+		if len(s.View.Desired.Primaries[fn.Name]) == 0 || !fn.Live.Manifest.KeepsState() {
 			continue
 		}
 		hint := func(kind admin.ProblemKind, format string, args ...any) {

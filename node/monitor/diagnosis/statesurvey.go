@@ -29,7 +29,7 @@ func (s *StateSurvey) isUp(id perigee.NodeID) bool { return IsNodeUp(s.View, id)
 func (s *StateSurvey) IsSlow(id perigee.NodeID) bool { return s.Silent[id] && IsNodeUp(s.View, id) }
 
 // slowVoter returns a slow node that might be the primary or complete a majority, or "". r may be nil.
-func (s *StateSurvey) slowVoter(h *perigee.Home, r *kv.Replication) perigee.NodeID {
+func (s *StateSurvey) slowVoter(h *perigee.Primary, r *kv.Replication) perigee.NodeID {
 	if s.IsSlow(h.Node) {
 		return h.Node
 	}
@@ -86,7 +86,7 @@ func (s *StateSurvey) IntactCopy(function string) perigee.NodeID {
 // Lost reports whether a function's state has no intact copy left. If the primary is running, only it can accept a
 // replacement, and it is returned too.
 func (s *StateSurvey) Lost(function string) (lost bool, primary perigee.NodeID) {
-	h, _ := kv.Home(s.View, function)
+	h, _ := kv.Primary(s.View, function)
 	switch {
 	case h == nil || s.IntactCopy(function) != "":
 		return false, ""
@@ -161,13 +161,13 @@ func (s *StateSurvey) countVoters(r *kv.Replication, function string) (up, all i
 	return up, all
 }
 
-// Home describes a function that has state, with its problems and their remedies.
-func (s *StateSurvey) Home(function string) admin.StateHome {
-	h, primaryErr := kv.Home(s.View, function)
+// Primary describes a function that has state, with its problems and their remedies.
+func (s *StateSurvey) Primary(function string) admin.StatePrimary {
+	h, primaryErr := kv.Primary(s.View, function)
 	if h == nil { // a cell awaits its restore
-		return admin.StateHome{Trouble: primaryErr.Error()}
+		return admin.StatePrimary{Trouble: primaryErr.Error()}
 	}
-	out := admin.StateHome{Home: *h, Replication: s.replication(function), ReadReplicas: s.readReplicas(function)}
+	out := admin.StatePrimary{Primary: *h, Replication: s.replication(function), ReadReplicas: s.readReplicas(function)}
 	r := out.Replication
 	switch {
 	case primaryErr != nil && !s.View.Desired.Revoked[h.Node] && s.isUp(h.Node): // the placement no longer allows the primary
@@ -199,7 +199,7 @@ func (s *StateSurvey) Home(function string) admin.StateHome {
 }
 
 // outage explains why a function's state has no primary, and what to do. r is nil if no running node reported a copy.
-func (s *StateSurvey) outage(function string, h *perigee.Home, r *kv.Replication) string {
+func (s *StateSurvey) outage(function string, h *perigee.Primary, r *kv.Replication) string {
 	var down []string
 	up, voters := 0, 0
 	if r != nil {

@@ -17,7 +17,7 @@ import (
 func threeReplicas(functions ...string) *StateSurvey {
 	s := &StateSurvey{
 		View: &perigee.View{
-			Desired:  &perigee.Desired{Homes: map[string][]*perigee.Home{}, Functions: map[string]*perigee.Function{}, Revoked: map[perigee.NodeID]bool{}, Regions: perigee.BuiltinRegions()},
+			Desired:  &perigee.Desired{Primaries: map[string][]*perigee.Primary{}, Functions: map[string]*perigee.Function{}, Revoked: map[perigee.NodeID]bool{}, Regions: perigee.BuiltinRegions()},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		},
 		Reports: map[perigee.NodeID]kv.Report{}, Silent: map[perigee.NodeID]bool{},
@@ -28,7 +28,7 @@ func threeReplicas(functions ...string) *StateSurvey {
 		s.Reports[m.Node] = kv.Report{Functions: map[string]kv.LocalReplica{}}
 		for _, name := range functions {
 			s.View.Desired.Functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{}}
-			s.View.Desired.Homes[name] = []*perigee.Home{{Node: "a", Standby: "b", Number: 1 << 50}}
+			s.View.Desired.Primaries[name] = []*perigee.Primary{{Node: "a", Standby: "b", Number: 1 << 50}}
 			r := kv.LocalReplica{Group: 1, Term: 1, Applied: 5, Members: members, Leader: "a"}
 			if m.Node == "a" {
 				r.Replication = &kv.Replication{Guarantee: kv.GuaranteeMajority, Primary: "a", Replicas: members}
@@ -93,7 +93,7 @@ func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
 		if got := messages(s.warnings(time.Now())); len(got) != min(len(c.warning), 1) || !strings.Contains(strings.Join(got, ""), c.warning) {
 			t.Errorf("%s: warnings %q, want %q", name, got, c.warning)
 		}
-		if at, needed, err := s.ChoosePromotion("shop", s.Home("shop"), "", false); needed != (c.promote != "") || (needed && at != c.promote) {
+		if at, needed, err := s.ChoosePromotion("shop", s.Primary("shop"), "", false); needed != (c.promote != "") || (needed && at != c.promote) {
 			t.Errorf("%s: promote %q, %v, %v; want %q", name, at, needed, err, c.promote)
 		}
 		if lost, _ := s.Lost("shop"); lost {
@@ -125,7 +125,7 @@ func TestTwoStatePrimariesAreReportedAsCritical(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	for _, at := range []perigee.NodeID{"a", "c"} {
-		if chosen, needed, err := s.ChoosePromotion("shop", s.Home("shop"), at, true); chosen != at || !needed || err != nil {
+		if chosen, needed, err := s.ChoosePromotion("shop", s.Primary("shop"), at, true); chosen != at || !needed || err != nil {
 			t.Errorf("--at %s --force: %s, %v, %v", at, chosen, needed, err)
 		}
 	}
@@ -175,7 +175,7 @@ func TestReadReplicaIsListedButDoesNotCountAsACopy(t *testing.T) {
 	s.View.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
 	s.View.Observed.Nodes["d"] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "d", Region: "syd"}, State: perigee.NodeAlive}
 	s.Reports["d"] = kv.Report{ReadReplicas: map[string]kv.ReadReplica{"shop": {Node: "d", Problem: "the disk is full"}}}
-	if h := s.Home("shop"); len(h.ReadReplicas) != 1 || len(h.Replication.Replicas) != 3 || h.Standby == "d" {
+	if h := s.Primary("shop"); len(h.ReadReplicas) != 1 || len(h.Replication.Replicas) != 3 || h.Standby == "d" {
 		t.Errorf("%+v", h)
 	}
 	if got := s.placementHints(); len(got) != 1 || got[0].Kind != admin.ProblemReadReplica || !strings.Contains(got[0].Message, "the disk is full") {

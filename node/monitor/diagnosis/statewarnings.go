@@ -45,7 +45,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 			continue
 		}
 		name := key.String()
-		h := s.Home(name)
+		h := s.Primary(name)
 		if s.View.Desired.Functions[key.Function] == nil { // nothing uses the state of a removed function
 			h.Trouble = ""
 		}

@@ -55,8 +55,8 @@ func (rec *Recorder) recordExpiredPreviews(v *perigee.View) {
 func (rec *Recorder) recordFailedRollouts(v *perigee.View) {
 	failed := map[perigee.RevisionID]bool{}
 	for _, p := range v.Observed.Nodes {
-		for id, canary := range p.Trials {
-			if canary == perigee.TrialFailed {
+		for id, canary := range p.Canaries {
+			if canary == perigee.CanaryFailed {
 				failed[id] = true
 			}
 		}

@@ -53,7 +53,7 @@ func newWorld(primary perigee.NodeID, on ...perigee.Trigger) *world {
 	w.view = &perigee.View{
 		Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{"digest": fn}, Regions: perigee.BuiltinRegions(),
-			Homes: map[string][]*perigee.Home{"digest": {{Node: primary}}},
+			Primaries: map[string][]*perigee.Primary{"digest": {{Node: primary}}},
 		},
 		Observed: &perigee.Observed{},
 	}
@@ -64,7 +64,7 @@ func (w *world) claimPrimary(id perigee.NodeID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	d := *w.view.Desired
-	d.Homes = map[string][]*perigee.Home{"digest": {{Node: id}}}
+	d.Primaries = map[string][]*perigee.Primary{"digest": {{Node: id}}}
 	w.view = &perigee.View{Desired: &d, Observed: w.view.Observed}
 }
 

@@ -43,7 +43,7 @@ func newWorld(t testing.TB, on ...perigee.Trigger) *world {
 	w.view = &perigee.View{
 		Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{"digest": fn}, Regions: perigee.BuiltinRegions(),
-			Homes: map[string][]*perigee.Home{"digest": {{Node: "a", Number: 1}}},
+			Primaries: map[string][]*perigee.Primary{"digest": {{Node: "a", Number: 1}}},
 		},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}

@@ -26,8 +26,8 @@ const (
 // awaitPreviousPrimary returns once this node has been the primary for takeoverDelay. The record may still name the previous one.
 func (c *consumer) awaitPreviousPrimary(ctx context.Context) {
 	delay := takeoverDelay
-	if homes := c.cfg.View().Desired.Homes[c.function]; len(homes) > 0 && homes[0].Node == c.cfg.Self {
-		delay = min(delay, time.Until(homes[0].Since.Add(takeoverDelay)))
+	if primaries := c.cfg.View().Desired.Primaries[c.function]; len(primaries) > 0 && primaries[0].Node == c.cfg.Self {
+		delay = min(delay, time.Until(primaries[0].Since.Add(takeoverDelay)))
 	}
 	backoff.Sleep(ctx, delay)
 }

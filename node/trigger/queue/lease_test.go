@@ -55,7 +55,7 @@ func TestNewPrimaryLeavesADeliveryAloneInItsFirstSecond(t *testing.T) {
 		time.Sleep(firstLeaseDelay / 10)
 
 		moved := viewOf(perigee.Trigger{Queue: "mail"})
-		moved.Desired.Homes["digest"][0].Since = time.Now()
+		moved.Desired.Primaries["digest"][0].Since = time.Now()
 		w.mu.Lock()
 		w.view = moved
 		w.mu.Unlock()

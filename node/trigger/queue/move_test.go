@@ -45,7 +45,7 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 		c.view.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id}, State: perigee.NodeAlive}
 		c.nodes[id] = &member{}
 	}
-	c.view.Desired.Homes = map[string][]*perigee.Home{"digest": {{Node: ids[0], Number: 1}}}
+	c.view.Desired.Primaries = map[string][]*perigee.Primary{"digest": {{Node: ids[0], Number: 1}}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	t.Cleanup(func() { cancel(); all.Wait() })
@@ -60,7 +60,7 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 			},
 			Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
 				since := time.Now().Add(-takeoverDelay) // so that deliveries go on while the primary moves
-				c.claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: since})
+				c.claim(function, &perigee.Primary{Node: id, Number: number, Standby: standby, Since: since})
 				return nil
 			},
 			Full: func() error { return nil },
@@ -92,14 +92,14 @@ func (c *cluster) watch(context.Context) <-chan struct{} {
 	return changed
 }
 
-func (c *cluster) claim(function string, h *perigee.Home) {
+func (c *cluster) claim(function string, h *perigee.Primary) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now := c.view.Desired.Homes[function][0]; h.Number < now.Number {
+	if now := c.view.Desired.Primaries[function][0]; h.Number < now.Number {
 		return
 	}
 	d := *c.view.Desired
-	d.Homes = map[string][]*perigee.Home{function: {h}}
+	d.Primaries = map[string][]*perigee.Primary{function: {h}}
 	c.view = &perigee.View{Desired: &d, Observed: c.view.Observed}
 	for _, w := range c.watchers {
 		select {
@@ -110,7 +110,7 @@ func (c *cluster) claim(function string, h *perigee.Home) {
 }
 
 // primaryClaim returns the primary of the function's state.
-func (c *cluster) primaryClaim() *perigee.Home { return c.View().Desired.Homes["digest"][0] }
+func (c *cluster) primaryClaim() *perigee.Primary { return c.View().Desired.Primaries["digest"][0] }
 
 type linkKey struct{}
 

@@ -54,7 +54,7 @@ func viewOf(on ...perigee.Trigger) *perigee.View {
 	return &perigee.View{
 		Desired: &perigee.Desired{
 			Functions: map[string]*perigee.Function{"digest": fn}, Regions: perigee.BuiltinRegions(),
-			Homes: map[string][]*perigee.Home{"digest": {{Node: "a", Number: 1}}},
+			Primaries: map[string][]*perigee.Primary{"digest": {{Node: "a", Number: 1}}},
 		},
 		Observed: &perigee.Observed{},
 	}

@@ -133,7 +133,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 	if err != nil {
 		status := httpStatusForError(err)
-		if h, _ := kv.Home(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
+		if h, _ := kv.Primary(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
 			// Placement rules keep this node from accessing the state itself.
 			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil {
 				return resp

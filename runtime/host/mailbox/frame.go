@@ -90,7 +90,7 @@ type Opener func(first Frame, requestID string, caller Peer) Peer
 type Objects interface {
 	// Find checks that the guest may call an object. ctx is that of the guest, and is not retained.
 	Find(ctx context.Context, stub Stub) (Opener, error)
-	// LocalizeID returns a new unique ID with a birth cell near the guest's client.
+	// LocalizeID returns a new unique ID with a directory near the guest's client.
 	LocalizeID(ctx context.Context, class, id string) (string, error)
 	// Namespace returns the namespace of a class, from which the IDs of its objects are derived.
 	Namespace(class string) (string, error)

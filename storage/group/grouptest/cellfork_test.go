@@ -137,7 +137,7 @@ func TestRestoreFencesAllCellsAndReinstateBringsThemBack(t *testing.T) {
 	inWorld(t, nodes{"lon-1", "fra-1"}, func(t *testing.T, w *world) {
 		lon, early, late := w.node("lon-1"), w.ensure("fra-1", objectid.EU), group.Key{Function: chat, Cell: 1002}
 		st, backup := w.stage("lon-1", cell0)
-		w.must(lon.Cells().EnsureBirthCell(t.Context(), late))
+		w.must(lon.Cells().EnsureDirectory(t.Context(), late))
 		countAll := func(want int) {
 			t.Helper()
 			for _, key := range []group.Key{cell0, early, late} {
@@ -175,7 +175,7 @@ func TestCellsOutlastStateThatALoneNodeHasFounded(t *testing.T) {
 		key := w.ensure("fra-2", objectid.Anywhere)
 		w.count("fra-1", key, 1)
 		const lastOfFirstGeneration = 2<<44 - 1
-		w.Claim(chat, &perigee.Home{Node: "syd-1", Number: lastOfFirstGeneration})
+		w.Claim(chat, &perigee.Primary{Node: "syd-1", Number: lastOfFirstGeneration})
 		w.count("fra-1", key, 2)
 	})
 }

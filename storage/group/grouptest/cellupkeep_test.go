@@ -71,7 +71,7 @@ func TestCellsFollowANarrowedResidency(t *testing.T) {
 		w.count("fra-1", key, 2)
 		w.awaitAside(key, 0)
 
-		w.must(w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1001}))
+		w.must(w.node("fra-1").Cells().EnsureDirectory(t.Context(), group.Key{Function: chat, Cell: 1001}))
 		if directory, ok := group.Directory(w.View(), chat, objectid.EU); directory != 0 || !ok {
 			t.Errorf("the directory of a resident function is cell %d", directory)
 		}

@@ -34,7 +34,7 @@ func (w *world) endPreview() {
 func (w *world) awaitDeletion() {
 	w.t.Helper()
 	w.await("the deletion of the group", func() error {
-		if ids, h := w.holders(cell0), cell0.LatestHome(w.View()); len(ids) > 0 || h != nil {
+		if ids, h := w.holders(cell0), cell0.LatestPrimary(w.View()); len(ids) > 0 || h != nil {
 			return fmt.Errorf("replicas run on %v, and the record is %v", ids, h)
 		}
 		return nil
@@ -57,7 +57,7 @@ func (w *world) redeploy(primary perigee.NodeID) {
 
 // closeWithoutMarker ends the preview, and waits until fra-1 has closed the group. That node cannot publish a marker.
 func (w *world) closeWithoutMarker() {
-	w.onClaim.Store(new(func(id perigee.NodeID, _ group.Key, _ perigee.Home) error {
+	w.onClaim.Store(new(func(id perigee.NodeID, _ group.Key, _ perigee.Primary) error {
 		if id == "fra-1" {
 			return errors.New("refused")
 		}
@@ -105,7 +105,7 @@ func TestGroupStaysWhileRemovedFunctionHasData(t *testing.T) {
 func TestAbsentRecordsDeleteNoGroup(t *testing.T) {
 	inCountedWorld(t, func(t *testing.T, w *world) {
 		w.endPreview()
-		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, chat) })
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Primaries, chat) })
 		w.expectGroupToStay()
 	})
 }
@@ -240,7 +240,7 @@ func TestRemovalDuringPendingRestoreKeepsTheReplacedData(t *testing.T) {
 
 func TestForkOfDeletedGroupIsSetAside(t *testing.T) {
 	inCountedWorld(t, func(t *testing.T, w *world) {
-		w.Claim(chat, &perigee.Home{Node: "fra-1", Number: cell0.LatestHome(w.View()).Number, ClosedAt: 2})
+		w.Claim(chat, &perigee.Primary{Node: "fra-1", Number: cell0.LatestPrimary(w.View()).Number, ClosedAt: 2})
 		time.Sleep(30 * time.Second)
 		w.awaitAside(cell0, 3)
 	})

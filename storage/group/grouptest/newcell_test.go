@@ -106,7 +106,7 @@ func (w *world) stopAt(step string) (reached <-chan struct{}, resume func()) {
 	w.onRequest.Store(new(func(r *http.Request) error {
 		return failIf(strings.Contains(r.URL.Path, "/"+step) && strings.Contains(r.URL.Path, "@"))
 	}))
-	w.onClaim.Store(new(func(_ perigee.NodeID, key group.Key, h perigee.Home) error {
+	w.onClaim.Store(new(func(_ perigee.NodeID, key group.Key, h perigee.Primary) error {
 		return failIf(step == "pending" || (step == "announce" && key.Cell != 0) || (step == "ready" && len(h.Cells.Ready()) > 0))
 	}))
 	return signal, func() {
@@ -178,10 +178,10 @@ func TestCellsNeedAllNodesAndDurableCommits(t *testing.T) {
 	})
 }
 
-func TestBirthCellsOfImportedIDsExistOnASingleNode(t *testing.T) {
+func TestDirectoriesOfImportedIDsExistOnASingleNode(t *testing.T) {
 	inWorld(t, nodes{"fra-1"}, func(t *testing.T, w *world) {
 		create := func(n uint16) error {
-			return w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: n})
+			return w.node("fra-1").Cells().EnsureDirectory(t.Context(), group.Key{Function: chat, Cell: n})
 		}
 		var all sync.WaitGroup
 		for _, n := range []uint16{7, 7, 2, 1003} {

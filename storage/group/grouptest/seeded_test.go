@@ -43,7 +43,7 @@ func TestCellsHaveNoRivalsUnderRandomFaults(t *testing.T) {
 				}
 				clients.Wait()
 				w.await("a registry without pending cells", func() error {
-					if r := group.LatestHome(w.View(), chat).Cells; len(r.Ready()) != len(r.All()) {
+					if r := group.LatestPrimary(w.View(), chat).Cells; len(r.Ready()) != len(r.All()) {
 						return fmt.Errorf("%+v", r)
 					}
 					return nil

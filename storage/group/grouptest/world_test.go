@@ -39,7 +39,7 @@ type world struct {
 	full   sync.Map // the IDs of the nodes whose disk is full
 	// These hooks see each request between nodes and each claim, and may fail it.
 	onRequest atomic.Pointer[func(*http.Request) error]
-	onClaim   atomic.Pointer[func(perigee.NodeID, group.Key, perigee.Home) error]
+	onClaim   atomic.Pointer[func(perigee.NodeID, group.Key, perigee.Primary) error]
 }
 
 type node struct {
@@ -115,7 +115,7 @@ func (w *world) configure(c *kv.Config) {
 		}
 		return w.CheckSpace()
 	}
-	c.ClaimCell = func(ctx context.Context, key perigee.CellKey, h perigee.Home) error {
+	c.ClaimCell = func(ctx context.Context, key perigee.CellKey, h perigee.Primary) error {
 		if hook := w.onClaim.Load(); hook != nil {
 			if err := (*hook)(id, group.Key(key), h); err != nil {
 				return err

@@ -54,7 +54,7 @@ func CheckHint(hint string) error {
 	return fmt.Errorf("unknown locationHint %.40q: use one of %s", hint, strings.Join(slices.Sorted(maps.Keys(hints)), ", "))
 }
 
-// Choose returns the anchor for a new object, or false if it should start in its birth cell. from is the region of its first
+// Choose returns the anchor for a new object, or false if it should start in its directory. from is the region of its first
 // caller, or "" for a caller that runs at the primary. Choose works on any node, and does no I/O.
 func (s *Service) Choose(ref objectdb.Ref, from perigee.Region, hint string) (Choice, bool) {
 	if c, ok := s.choose(ref, from, hint); !c.slowClaim {
@@ -149,7 +149,7 @@ func (l *layout) onlyDirectoryIsLoaded(s site) bool {
 	}
 
 	cell, exists := group.Directory(l.view, l.function, l.jurisdiction)
-	home := group.Key{Function: l.function, Cell: cell}.LatestHome(l.view)
+	home := group.Key{Function: l.function, Cell: cell}.LatestPrimary(l.view)
 	exists = exists || l.jurisdiction == objectid.Anywhere
 	return exists && home != nil && hasLoaded(l.view, l.function, home.Node)
 }

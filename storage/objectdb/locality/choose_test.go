@@ -23,7 +23,7 @@ func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 		hint         string
 		uniqueID     bool // the object needs no claim, so it may start at a lone node
 		jurisdiction objectid.Jurisdiction
-		want         perigee.Region // "" for the birth cell
+		want         perigee.Region // "" for the directory
 	}{
 		"local nodes":          {from: "syd", want: "syd"},
 		"lone node":            {uniqueID: true, from: "wdc", want: "wdc"},

@@ -162,7 +162,7 @@ func (v verdict) permits(o objectdb.Ownership, sockets int, now time.Time) (seri
 
 // anchorAt returns the node at a verdict's site for an object. One that returns for its data goes to the primary itself.
 func (l *layout) anchorAt(v verdict, id objectdb.ID) perigee.NodeID {
-	if primary := group.LatestHome(l.view, l.function).Node; v.returns && slices.Contains(v.anchors, primary) {
+	if primary := group.LatestPrimary(l.view, l.function).Node; v.returns && slices.Contains(v.anchors, primary) {
 		return primary
 	}
 	return v.anchorFor(id)

@@ -211,7 +211,7 @@ func TestCalledObjectComesToItsCallerInsteadOfSwappingPlaces(t *testing.T) {
 	})
 }
 
-func TestObjectThatHadToStartInItsBirthCellMovesSoon(t *testing.T) {
+func TestObjectThatHadToStartInItsDirectoryMovesSoon(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.deploy(func(m *perigee.Manifest) { m.SQL = map[string]perigee.Database{"db": {}} })
 		for i, hint := range []string{"", "oc"} {
@@ -233,7 +233,7 @@ func TestFixedObjectGoesBackAfterThePrimaryHasTakenItAway(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		p := w.nodes["fra-1"].PlacementIn(group.Main("chat"), fixed.Placement)
 		ref := w.store("hinted", "fra-1", objectdb.Ownership{Placement: p})
-		w.Claim("chat", &perigee.Home{Node: "syd-1", Number: 2 << 44})
+		w.Claim("chat", &perigee.Primary{Node: "syd-1", Number: 2 << 44})
 		w.meter(ref).NotePlacement(p)
 		repeat(5*time.Minute, 5*time.Second, func(int) { w.call(ref, "syd", 0) })
 		w.expect(t, ref, "fra", 1)

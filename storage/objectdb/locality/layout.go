@@ -66,7 +66,7 @@ func (l *layout) isValidFor(v *perigee.View, now time.Time) bool {
 
 func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout {
 	fn := v.Desired.Functions[key.function]
-	if fn == nil || group.LatestHome(v, fn.Name) == nil {
+	if fn == nil || group.LatestPrimary(v, fn.Name) == nil {
 		return nil
 	}
 	l := &layout{
@@ -156,7 +156,7 @@ func withoutUnlessAll(nodes []*perigee.Peer, unwanted func(*perigee.Peer) bool) 
 
 // RegionOf returns the region of a cell's leader, or "" if it is unknown.
 func RegionOf(v *perigee.View, cell group.Key) perigee.Region {
-	if h := cell.LatestHome(v); h != nil && v.Observed.Nodes[h.Node] != nil {
+	if h := cell.LatestPrimary(v); h != nil && v.Observed.Nodes[h.Node] != nil {
 		return v.Observed.Nodes[h.Node].Region
 	}
 	return ""
@@ -188,7 +188,7 @@ func (l *layout) rttFromPoint(from perigee.Point, to perigee.Region) time.Durati
 
 func (s site) anchorFor(id objectdb.ID) perigee.NodeID { return rendezvous(s.anchors, id) }
 
-// rendezvous chooses a node by hashing. It ignores the part of the ID that depends on the birth cell.
+// rendezvous chooses a node by hashing. It ignores the part of the ID that depends on the directory.
 func rendezvous(nodes []perigee.NodeID, id objectdb.ID) (best perigee.NodeID) {
 	const randomBytes = 20
 	if len(nodes) == 1 {

@@ -207,7 +207,7 @@ func (m *Meter) CountTrips(destination string, roundTrips int) {
 	name, isFunction := strings.CutPrefix(destination, roundtrip.Function(""))
 	switch {
 	case destination == placement.OwnState: // group.WithInstance has counted it
-	case isFunction && group.LatestHome(v, name) != nil:
+	case isFunction && group.LatestPrimary(v, name) != nil:
 		m.add(RegionOf(v, group.Main(name)), c)
 	case !s.nearHosts.has(destination) || RegionOf(v, group.Main(m.ref.Function)) == s.cfg.Self.Region:
 		m.add("", c)

@@ -49,7 +49,7 @@ func newWorld(ids ...perigee.NodeID) *world {
 		flags:   map[perigee.NodeID]perigee.ObjectFlags{},
 	}
 	w.AddNodes(feature.Level, ids...)
-	w.Claim("chat", &perigee.Home{Node: ids[0], Number: 1 << 44})
+	w.Claim("chat", &perigee.Primary{Node: ids[0], Number: 1 << 44})
 	for _, id := range ids {
 		w.ChangePeer(id, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{"": perigee.Warm} })
 		w.nodes[id] = New(Config{
@@ -162,7 +162,7 @@ func (w *world) regionOf(ref objectdb.Ref) perigee.Region {
 
 func (w *world) meter(ref objectdb.Ref) *Meter {
 	cell := w.find(ref).cell
-	return w.nodes[cell.LatestHome(w.View()).Node].Meter(cell, ref)
+	return w.nodes[cell.LatestPrimary(w.View()).Node].Meter(cell, ref)
 }
 
 // call calls an object, which makes some queries at the primary and goes back to sleep.

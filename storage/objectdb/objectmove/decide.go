@@ -10,20 +10,20 @@ import (
 // decide chooses the owner of an object from its rows and the states of all cells. It returns the arguments of OpCorrect by
 // cell. If only some of them are applied, the next decision chooses the same owner.
 func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, generation uint64) map[uint16]store.Owner {
-	// All rows name the same object and birth cell. As a correction, unlisted deletes a cell's row.
+	// All rows name the same object and directory. As a correction, unlisted deletes a cell's row.
 	var unlisted store.Owner
 	for _, o := range rows {
-		unlisted = store.Owner{Object: o.Object, Birth: o.Birth}
+		unlisted = store.Owner{Object: o.Object, Directory: o.Directory}
 	}
-	birth, corrections := unlisted.Birth, map[uint16]store.Owner{}
-	winner, epoch := chooseOwner(birth, rows, states)
+	directory, corrections := unlisted.Directory, map[uint16]store.Owner{}
+	winner, epoch := chooseOwner(directory, rows, states)
 
 	// An earlier copy may be the only one in the backups. So it is sealed as by the move that its cell has lost, and released as
 	// usual. The lowest epoch that such a move can have had ranks it below all later copies.
 	sealedAfter := func(previous uint64) store.Owner {
 		return store.Owner{
 			Object:        unlisted.Object,
-			Birth:         birth,
+			Directory:     directory,
 			State:         store.Sealed,
 			Epoch:         previous + 1,
 			Location:      winner,
@@ -44,45 +44,45 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 
 	switch row := rows[winner]; row.State {
 	case store.Away: // no copy is left
-		corrections[birth] = unlisted
+		corrections[directory] = unlisted
 	case store.Sealed: // the latest copy was given away, so its cell takes it back
 		epoch = generation // the new generation exceeds every epoch that a cell has issued
 		row.State, row.Epoch = store.Owned, epoch
 		corrections[winner] = row
 	}
-	if winner == birth {
+	if winner == directory {
 		return corrections
 	}
 
-	// The birth cell is the object's directory, and must point to the winner.
+	// The directory is the object's directory, and must point to the winner.
 	entry := unlisted
 	entry.State, entry.Location, entry.LocationEpoch = store.Away, winner, epoch
-	present := rows[birth]
-	if _, deleted := corrections[birth]; present.State == store.Sealed && !deleted {
+	present := rows[directory]
+	if _, deleted := corrections[directory]; present.State == store.Sealed && !deleted {
 		entry.State = store.Sealed
 	}
 
-	// The birth cell has lost the move and still takes itself for the owner. Its copy is sealed just above the epoch that
+	// The directory has lost the move and still takes itself for the owner. Its copy is sealed just above the epoch that
 	// chooseOwner gave it, but not above the winner's.
 	if !present.HasLeft() {
-		entry = sealedAfter(min(max(present.Epoch, states[birth].Clock), epoch-1))
+		entry = sealedAfter(min(max(present.Epoch, states[directory].Clock), epoch-1))
 	}
 	if entry.State != present.State || entry.Location != present.Location || entry.LocationEpoch != present.LocationEpoch {
-		corrections[birth] = entry
+		corrections[directory] = entry
 	}
 	return corrections
 }
 
-// chooseOwner returns the cell with the latest copy of an object, or else its birth cell.
-func chooseOwner(birth uint16, rows map[uint16]store.Owner, states map[uint16]store.Ownership) (winner uint16, epoch uint64) {
-	winner = birth
+// chooseOwner returns the cell with the latest copy of an object, or else its directory.
+func chooseOwner(directory uint16, rows map[uint16]store.Owner, states map[uint16]store.Ownership) (winner uint16, epoch uint64) {
+	winner = directory
 	owned := false
-	// A birth cell that owns the object has seen the end of every move up to its clock. So such copies are leftovers, possibly
-	// of an object that was deleted and forgotten. A later copy is from a move that the birth cell has lost.
-	if state, exists := states[birth]; exists && !rows[birth].HasLeft() {
-		epoch, owned = max(state.Clock, rows[birth].Epoch), true
+	// A directory that owns the object has seen the end of every move up to its clock. So such copies are leftovers, possibly
+	// of an object that was deleted and forgotten. A later copy is from a move that the directory has lost.
+	if state, exists := states[directory]; exists && !rows[directory].HasLeft() {
+		epoch, owned = max(state.Clock, rows[directory].Epoch), true
 		if !state.Forked {
-			return birth, epoch
+			return directory, epoch
 		}
 	}
 	for _, cell := range slices.Sorted(maps.Keys(rows)) {
@@ -101,7 +101,7 @@ func chooseOwner(birth uint16, rows map[uint16]store.Owner, states map[uint16]st
 func isLost(rows map[uint16]store.Owner, states map[uint16]store.Ownership) bool {
 	for _, o := range rows {
 		state, exists := states[o.Location]
-		_, epoch := chooseOwner(o.Birth, rows, states)
+		_, epoch := chooseOwner(o.Directory, rows, states)
 		if o.LocationEpoch > epoch && (state.Forked || !exists) {
 			return true
 		}
@@ -113,7 +113,7 @@ func isLost(rows map[uint16]store.Owner, states map[uint16]store.Ownership) bool
 // the move, or it has come back after an earlier reconciliation gave the object to another cell.
 func isSetBack(rows map[uint16]store.Owner, states map[uint16]store.Ownership, before map[uint16]*Response) bool {
 	for cell, o := range rows {
-		winner, _ := chooseOwner(o.Birth, rows, states)
+		winner, _ := chooseOwner(o.Directory, rows, states)
 		if states[winner].Forked { // both are from a backup, which may have been taken during the move
 			continue
 		}

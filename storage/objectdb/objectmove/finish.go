@@ -35,7 +35,7 @@ type departures struct {
 type handover struct {
 	firstEpoch, lastEpoch uint64
 	at                    time.Time
-	adopted, pointed      uint64 // the log indexes at the destination and at the birth cell; pointed is 0 before Point
+	adopted, pointed      uint64 // the log indexes at the destination and at the directory; pointed is 0 before Point
 }
 
 func (d *departures) step() (time.Duration, error) {
@@ -63,7 +63,7 @@ func (d *departures) step() (time.Duration, error) {
 	return pollPause, err
 }
 
-// handOver commits Adopt. Point is separate, so that objects arrive even while their birth cell is unreachable.
+// handOver commits Adopt. Point is separate, so that objects arrive even while their directory is unreachable.
 func (d *departures) handOver(rows []store.Owner) error {
 	resp, err := d.commitIn(d.ctx, d.route.Peer, store.OpAdopt, store.OwnerOp{Generation: d.generation, Objects: rows})
 	if err != nil {
@@ -71,7 +71,7 @@ func (d *departures) handOver(rows []store.Owner) error {
 	}
 	d.lastEpoch = rows[len(rows)-1].Epoch
 	h := handover{firstEpoch: rows[0].Epoch, lastEpoch: d.lastEpoch, at: time.Now(), adopted: resp.Index}
-	switch d.route.Birth {
+	switch d.route.Directory {
 	case d.route.Peer: // Adopt has recorded the location
 		h.pointed = resp.Index
 	case d.number: // Seal has
@@ -88,7 +88,7 @@ func (d *departures) point() error {
 		if h.pointed != 0 {
 			continue
 		}
-		resp, err := d.commitFor(*h, d.route.Birth, store.OpPoint)
+		resp, err := d.commitFor(*h, d.route.Directory, store.OpPoint)
 		if err != nil {
 			return err
 		}
@@ -97,9 +97,9 @@ func (d *departures) point() error {
 	return nil
 }
 
-// release deletes the copies whose moves are in the backups of the destination and the birth cell.
+// release deletes the copies whose moves are in the backups of the destination and the directory.
 func (d *departures) release() error {
-	cells, err := d.askAll(slices.Compact([]uint16{d.route.Peer, d.route.Birth}), &Request{Verb: Describe})
+	cells, err := d.askAll(slices.Compact([]uint16{d.route.Peer, d.route.Directory}), &Request{Verb: Describe})
 	if err != nil {
 		return err
 	}
@@ -108,13 +108,13 @@ func (d *departures) release() error {
 			return errReconciling
 		}
 	}
-	destination, birth := cells[d.route.Peer], cells[d.route.Birth]
+	destination, directory := cells[d.route.Peer], cells[d.route.Directory]
 	for ; len(d.waiting) > 0; d.waiting = d.waiting[1:] {
 		h := d.waiting[0]
 		if age := time.Since(h.at); age < releaseDelay || (destination.Lagging && age < laggingWait) {
 			break
 		}
-		if destination.BackedUp < h.adopted || birth.BackedUp < h.pointed {
+		if destination.BackedUp < h.adopted || directory.BackedUp < h.pointed {
 			break
 		}
 		if _, err := d.commitFor(h, d.number, store.OpRelease); err != nil {

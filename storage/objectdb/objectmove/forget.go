@@ -8,11 +8,11 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// forgetStep sends idle, empty objects back to their birth cells, and deletes the rows of those that were born here.
+// forgetStep sends idle, empty objects back to their directories, and deletes the rows of those that were born here.
 func (c *Cell) forgetStep() (time.Duration, error) {
 	const maxForgotten = 32 * store.MaxOwnerBatch
 	var state store.Ownership
-	byBirth, count, pause := map[uint16][]store.Owner{}, 0, finished
+	byDirectory, count, pause := map[uint16][]store.Owner{}, 0, finished
 	err := c.cfg.Group.View(func(tx *store.Tx) error {
 		state = tx.Ownership()
 		for o, since := range tx.EmptyOwners() {
@@ -20,10 +20,10 @@ func (c *Cell) forgetStep() (time.Duration, error) {
 			if c.cfg.Group.Now().Sub(since) < c.cfg.ForgetAfter {
 				break
 			}
-			if (o.Birth == c.number && state.IsHeld(c.cfg.Group.Now())) || c.cfg.Instances.InUse(o.Object) {
+			if (o.Directory == c.number && state.IsHeld(c.cfg.Group.Now())) || c.cfg.Instances.InUse(o.Object) {
 				continue
 			}
-			byBirth[o.Birth] = append(byBirth[o.Birth], store.Owner{Object: o.Object, Birth: o.Birth})
+			byDirectory[o.Directory] = append(byDirectory[o.Directory], store.Owner{Object: o.Object, Directory: o.Directory})
 			count++
 			if count == maxForgotten {
 				pause = 0
@@ -35,21 +35,21 @@ func (c *Cell) forgetStep() (time.Duration, error) {
 	if err != nil || !state.AllowsMoves() {
 		return finished, err
 	}
-	for birth, objects := range byBirth {
-		err = cmp.Or(err, c.forget(state.Generation, birth, objects))
+	for directory, objects := range byDirectory {
+		err = cmp.Or(err, c.forget(state.Generation, directory, objects))
 	}
 	return pause, err
 }
 
-func (c *Cell) forget(generation uint64, birth uint16, objects []store.Owner) error {
+func (c *Cell) forget(generation uint64, directory uint16, objects []store.Owner) error {
 	for batch := range slices.Chunk(objects, store.MaxOwnerBatch) {
 		kind, op := store.OpForget, store.OwnerOp{Generation: generation, Peer: c.number, Objects: batch}
-		if birth != c.number {
-			reservation, err := c.commitIn(c.ctx, birth, store.OpReserve, op)
+		if directory != c.number {
+			reservation, err := c.commitIn(c.ctx, directory, store.OpReserve, op)
 			if err != nil {
 				return err
 			}
-			kind, op.Peer, op.Objects = store.OpSeal, birth, withTicket(batch, reservation.Number)
+			kind, op.Peer, op.Objects = store.OpSeal, directory, withTicket(batch, reservation.Number)
 		}
 		if err := c.commitIfIdle(kind, op); err != nil {
 			return err

@@ -187,7 +187,7 @@ func (c *Cell) describe(r *Request, resp *Response) error {
 		routes, _ := tx.SealedRoutes()
 		resp.Partners = tx.ArrivalSources()
 		for _, route := range routes {
-			resp.Partners = append(resp.Partners, route.Peer, route.Birth)
+			resp.Partners = append(resp.Partners, route.Peer, route.Directory)
 		}
 		return nil
 	})

@@ -58,12 +58,12 @@ func (c *Cell) Move(ctx context.Context, object string, to uint16, p store.Place
 	if to == c.number {
 		return c.setPlacement(object, p)
 	}
-	birth, err := c.cfg.Rules.Birth(object)
+	directory, err := c.cfg.Rules.Directory(object)
 	if err != nil {
 		return err
 	}
 	return c.inGeneration(func(generation uint64) error {
-		m := &move{Cell: c, object: store.Owner{Object: object, Birth: birth, Placement: p}, to: to, generation: generation}
+		m := &move{Cell: c, object: store.Owner{Object: object, Directory: directory, Placement: p}, to: to, generation: generation}
 		return m.run(ctx, pause)
 	})
 }

@@ -1,5 +1,5 @@
 // Package objectmove decides which cell owns a Durable Object, and moves objects between cells. A cell is one Raft group of a
-// function. Every object has a fixed birth cell, which owns it unless it has a row that says otherwise.
+// function. Every object has a fixed directory, which owns it unless it has a row that says otherwise.
 //
 // A move from S to D has five steps. Each one is a command of package store, and may be lost, delayed or repeated:
 //
@@ -7,13 +7,13 @@
 //  2. Seal (S) is the decision. It applies only if S owns the object, the copy has its version, and S has not refused the
 //     ticket. It raises the object's epoch, which fences commits.
 //  3. Adopt (D) consumes the reservation. D now serves calls and alarms.
-//  4. Point (birth cell) records D, if the epoch is higher than the recorded one.
+//  4. Point (directory) records D, if the epoch is higher than the recorded one.
 //  5. Release (S) deletes the sealed copy, once no backup needs it.
 //
 // Any leader of S resumes from the sealed row. D never drops a reservation by itself, but asks S to refuse its ticket. Placing a
-// new object is the move of an empty one out of its birth cell, which D drives. An idle, empty object moves back and loses its row.
+// new object is the move of an empty one out of its directory, which D drives. An idle, empty object moves back and loses its row.
 //
-// An object in its birth cell needs no row, even while it is awake. Its instance belongs to one Raft term, so the leader of that
+// An object in its directory needs no row, even while it is awake. Its instance belongs to one Raft term, so the leader of that
 // term fences the object in memory while it seals or forgets it.
 //
 // All of this assumes that cells keep their commits. A cell that was promoted or restored serves nothing until the cells have
@@ -51,7 +51,7 @@ type Peers interface {
 
 // Rules says where objects belong. An object is named by its store.ObjectDatabase.
 type Rules interface {
-	Birth(object string) (cell uint16, err error)
+	Directory(object string) (cell uint16, err error)
 	// Admit returns an error if this cell may not store an object, or has no room for its size in bytes.
 	Admit(object string, size int64) error
 }
@@ -144,7 +144,7 @@ func (reconcilingError) Error() string {
 // ElsewhereError means that another cell owns an object.
 type ElsewhereError struct {
 	Cell  uint16 // the cell to ask next
-	Known bool   // the object has moved to Cell; otherwise Cell is its birth cell
+	Known bool   // the object has moved to Cell; otherwise Cell is its directory
 }
 
 func (e *ElsewhereError) Error() string {
@@ -168,7 +168,7 @@ func (c *Cell) Owns(object string) (Ownership, error) {
 	if c.isFenced(object) {
 		return Ownership{}, ErrMoving
 	}
-	birth, birthErr := c.cfg.Rules.Birth(object)
+	directory, directoryErr := c.cfg.Rules.Directory(object)
 	var o Ownership
 	err := c.cfg.Group.View(func(tx *store.Tx) error {
 		row, d := tx.Owner(object), tx.Database(object)
@@ -180,11 +180,11 @@ func (c *Cell) Owns(object string) (Ownership, error) {
 		case row.HasLeft():
 			return &ElsewhereError{Cell: row.Location, Known: true}
 		case row.State == store.Owned:
-		case birthErr != nil && d != nil: // it was stored while the function resided in its jurisdiction
-		case birthErr != nil:
-			return birthErr
-		case birth != c.number:
-			return &ElsewhereError{Cell: birth}
+		case directoryErr != nil && d != nil: // it was stored while the function resided in its jurisdiction
+		case directoryErr != nil:
+			return directoryErr
+		case directory != c.number:
+			return &ElsewhereError{Cell: directory}
 		}
 		c.used.Store(true)
 		o = Ownership{Epoch: row.Epoch, Placement: row.Placement}

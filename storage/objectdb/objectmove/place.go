@@ -17,20 +17,20 @@ type placements struct {
 	reserving chan struct{}
 
 	mu   sync.Mutex                 // guards open and its batches
-	open map[uint16]*placementBatch // the batches that still take objects, by birth cell
+	open map[uint16]*placementBatch // the batches that still take objects, by directory
 }
 
 type placementBatch struct {
-	birth   uint16
-	objects []store.Owner
+	directory uint16
+	objects   []store.Owner
 
 	done chan struct{}
 	// These are valid once done is closed.
-	rows []store.Owner // the birth cell's row for each object
+	rows []store.Owner // the directory's row for each object
 	err  error
 }
 
-// Place brings an object to this cell if it is new: its birth cell owns it, and it is neither stored nor in use. It returns
+// Place brings an object to this cell if it is new: its directory owns it, and it is neither stored nor in use. It returns
 // the cell that has the object afterwards, which for any other cell is only a hint.
 func (c *Cell) Place(ctx context.Context, object string, p store.Placement) (cell uint16, err error) {
 	owned, err := c.AwaitOwns(ctx, object)
@@ -46,7 +46,7 @@ func (c *Cell) Place(ctx context.Context, object string, p store.Placement) (cel
 	if err := c.cfg.Rules.Admit(object, 0); err != nil {
 		return 0, err
 	}
-	b, index := c.enqueue(store.Owner{Object: object, Birth: elsewhere.Cell, Placement: p})
+	b, index := c.enqueue(store.Owner{Object: object, Directory: elsewhere.Cell, Placement: p})
 	select {
 	case <-b.done:
 	case <-ctx.Done():
@@ -58,17 +58,17 @@ func (c *Cell) Place(ctx context.Context, object string, p store.Placement) (cel
 	case b.rows[index].HasLeft():
 		return b.rows[index].Location, nil
 	}
-	return b.birth, nil
+	return b.directory, nil
 }
 
 func (c *Cell) enqueue(o store.Owner) (b *placementBatch, index int) {
 	p := &c.placements
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b = p.open[o.Birth]
+	b = p.open[o.Directory]
 	if b == nil || len(b.objects) == store.MaxOwnerBatch {
-		b = &placementBatch{birth: o.Birth, done: make(chan struct{})}
-		p.open[o.Birth] = b
+		b = &placementBatch{directory: o.Directory, done: make(chan struct{})}
+		p.open[o.Directory] = b
 		go c.placeBatch(b)
 	}
 	b.objects = append(b.objects, o)
@@ -82,18 +82,18 @@ func (c *Cell) placeBatch(b *placementBatch) {
 	reserved := sync.OnceFunc(func() { <-p.reserving })
 	defer reserved()
 	p.mu.Lock()
-	if p.open[b.birth] == b {
-		delete(p.open, b.birth)
+	if p.open[b.directory] == b {
+		delete(p.open, b.directory)
 	}
 	p.mu.Unlock()
 	b.err = c.inGeneration(func(generation uint64) error {
-		ticket, err := c.commit(store.OpReserve, store.OwnerOp{Generation: generation, Peer: b.birth, Objects: b.objects})
+		ticket, err := c.commit(store.OpReserve, store.OwnerOp{Generation: generation, Peer: b.directory, Objects: b.objects})
 		reserved()
 		if err != nil {
 			return err
 		}
 		claim := store.OwnerOp{Generation: generation, Peer: c.number, Objects: withTicket(b.objects, ticket)}
-		resp, err := c.commitIn(c.ctx, b.birth, store.OpSeal, claim)
+		resp, err := c.commitIn(c.ctx, b.directory, store.OpSeal, claim)
 		if err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ var errIncomplete = errors.New("the response of another cell is incomplete")
 // withTicket returns the argument of OpSeal.
 func withTicket(objects []store.Owner, ticket uint64) (reserved []store.Owner) {
 	for _, o := range objects {
-		reserved = append(reserved, store.Owner{Object: o.Object, Birth: o.Birth, Ticket: ticket})
+		reserved = append(reserved, store.Owner{Object: o.Object, Directory: o.Directory, Ticket: ticket})
 	}
 	return reserved
 }
@@ -137,8 +137,8 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 
 		for _, o := range claimed {
 			row := tx.Owner(o.Object)
-			birth, err := c.cfg.Rules.Birth(o.Object) // the sender may not know of a directory yet
-			bornHere := err == nil && birth == c.number
+			directory, err := c.cfg.Rules.Directory(o.Object) // the sender may not know of a directory yet
+			bornHere := err == nil && directory == c.number
 			mayLeave := !row.HasLeft() && !row.Placement.Fixed
 			if bornHere && mayLeave && tx.Database(o.Object) == nil {
 				op.Objects = append(op.Objects, o)
@@ -159,7 +159,7 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 
 // setPlacement records why an object stays in this cell.
 func (c *Cell) setPlacement(object string, p store.Placement) error {
-	birth, err := c.cfg.Rules.Birth(object)
+	directory, err := c.cfg.Rules.Directory(object)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (c *Cell) setPlacement(object string, p store.Placement) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.commit(store.OpSetPlacement, store.OwnerOp{Generation: generation, Objects: []store.Owner{{Object: object, Birth: birth, Placement: p}}})
+	_, err = c.commit(store.OpSetPlacement, store.OwnerOp{Generation: generation, Objects: []store.Owner{{Object: object, Directory: directory, Placement: p}}})
 	if err == nil {
 		_, err = c.Owns(object) // it may have left meanwhile
 	}

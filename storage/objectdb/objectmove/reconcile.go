@@ -203,7 +203,7 @@ func (r *reconciliation) compare(namespace string) error {
 func (r *reconciliation) correct(objects map[string]map[uint16]store.Owner) error {
 	byCell := map[uint16][]store.Owner{}
 	for object, rows := range objects {
-		if err := r.requireBirthCell(rows); err != nil {
+		if err := r.requireDirectory(rows); err != nil {
 			return err
 		}
 		if isSetBack(rows, r.states, r.before) {

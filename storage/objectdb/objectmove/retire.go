@@ -110,14 +110,14 @@ func (c *Cell) revive(cell uint16) (bool, error) {
 	return c.cfg.Lifecycle.Revive(c.ctx, cell)
 }
 
-// requireBirthCell ends a reconciliation if a restored cell has an object whose birth cell has retired. That cell must take
+// requireDirectory ends a reconciliation if a restored cell has an object whose directory has retired. That cell must take
 // part, or the object would get a second owner when it comes back.
-func (r *reconciliation) requireBirthCell(rows map[uint16]store.Owner) error {
+func (r *reconciliation) requireDirectory(rows map[uint16]store.Owner) error {
 	for _, o := range rows {
-		if _, isMember := r.states[o.Birth]; isMember {
+		if _, isMember := r.states[o.Directory]; isMember {
 			continue
 		}
-		revived, err := r.revive(o.Birth)
+		revived, err := r.revive(o.Directory)
 		if err != nil {
 			return err
 		}

@@ -171,10 +171,10 @@ func (w *world) must(err error) {
 	}
 }
 
-// primary returns the group at the node that the Home record names.
+// primary returns the group at the node that the Primary record names.
 func (w *world) primary() *replica.Group {
 	v := w.View()
-	return w.node(group.LatestHome(v, function).Node).state.Groups().ReplicaOf(v, function)
+	return w.node(group.LatestPrimary(v, function).Node).state.Groups().ReplicaOf(v, function)
 }
 
 func (w *world) awaitMembers(n int) {

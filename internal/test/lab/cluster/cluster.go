@@ -257,7 +257,7 @@ func WaitWarm(ctx context.Context, within time.Duration, name string, rev perige
 				return err
 			}
 			if s.Live.ID != rev || !s.Ready() {
-				return fmt.Errorf("node %s reports live revision %s with replicas %v", m.ID, s.Live.ID, s.Holders)
+				return fmt.Errorf("node %s reports live revision %s with replicas %v", m.ID, s.Live.ID, s.Replicas)
 			}
 		}
 		return nil

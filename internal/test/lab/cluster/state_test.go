@@ -229,5 +229,5 @@ func TestStateMovesToNewRegionWhileWritesContinue(t *testing.T) {
 	}
 	s.must(<-done)
 	fmt.Printf("FIGURE state_move_s %.1f\nFIGURE state_move_slowest_write_s %.2f\nFIGURE state_move_writes %d\n", time.Since(began).Seconds(), slowest.Seconds(), writes)
-	s.keeps(mad, kv.KeptHome, 1000+writes)
+	s.keeps(mad, kv.KeptPrimary, 1000+writes)
 }

@@ -190,7 +190,7 @@ func (s *attackFixture) attacks() []Attack {
 		{"pointer", &record.Pointer{Function: "hello", Revision: liveRev}},
 		{"removal", &record.Pointer{Function: "hello"}},
 		{"web certificate", &record.SharedTLSData{}},
-		{"bucket primary assignment", &record.Home{Function: "hello", Number: 1}},
+		{"bucket primary assignment", &record.Primary{Function: "hello", Number: 1}},
 	}
 	for _, p := range payloads {
 		add(p.name+" record signed by a node's key", s.sign("evil-1", p.p))

@@ -19,7 +19,7 @@ func TestDeployOnAThousandNodesHasOneTransferPerRegion(t *testing.T) {
 	downloaded := map[perigee.NodeID]bool{}
 	step := func() {
 		c.Tick()
-		for _, id := range c.Fleet.Plan(fn).Holders {
+		for _, id := range c.Fleet.Plan(fn).Replicas {
 			downloaded[id] = true
 		}
 		for _, r := range regions {
@@ -32,8 +32,8 @@ func TestDeployOnAThousandNodesHasOneTransferPerRegion(t *testing.T) {
 		step()
 	}
 	t.Logf("%d replicas and transfers on %d nodes in %d regions", len(downloaded), len(v.Observed.Nodes), len(regions))
-	if len(downloaded) != len(regions) || len(c.Fleet.Plan(fn).Holders) != placement.BaseHolders {
-		t.Errorf("%d transfers for %d regions, and the deploy waits for %v", len(downloaded), len(regions), c.Fleet.Plan(fn).Holders)
+	if len(downloaded) != len(regions) || len(c.Fleet.Plan(fn).Replicas) != placement.BaseReplicas {
+		t.Errorf("%d transfers for %d regions, and the deploy waits for %v", len(downloaded), len(regions), c.Fleet.Plan(fn).Replicas)
 	}
 
 	// The loss of a tenth of the nodes moves only their own replicas.
@@ -47,7 +47,7 @@ func TestDeployOnAThousandNodesHasOneTransferPerRegion(t *testing.T) {
 		}
 	}
 	step()
-	if extra := len(downloaded) - len(regions); lost == 0 || extra > lost+placement.BaseHolders {
+	if extra := len(downloaded) - len(regions); lost == 0 || extra > lost+placement.BaseReplicas {
 		t.Errorf("%d further transfers after %d replicas were lost", extra, lost)
 	}
 }

@@ -26,27 +26,27 @@ func ExtraCostOverOptimum(r *rand.Rand) (float64, error) {
 		c.Tick()
 	}
 	calls := placement.CallsOf(c.View, nil)[fn.Name]
-	cost := func(holders []perigee.NodeID) float64 {
-		return float64(calls.Waiting(fn, holders, c.View) + time.Duration(len(holders))*replicaCostAsLatency)
+	cost := func(replicas []perigee.NodeID) float64 {
+		return float64(calls.Waiting(fn, replicas, c.View) + time.Duration(len(replicas))*replicaCostAsLatency)
 	}
 	got := c.Fleet.Plan(fn)
 	best := math.Inf(1)
 	ids := slices.Sorted(maps.Keys(v.Observed.Nodes))
 	for set := range uint(1) << len(ids) {
-		var holders []perigee.NodeID
+		var replicas []perigee.NodeID
 		for i, id := range ids {
 			if set&(1<<i) != 0 {
-				holders = append(holders, id)
+				replicas = append(replicas, id)
 			}
 		}
-		if len(holders) == bits.OnesCount(set) && satisfiesPolicy(fn.Policy(), holders, v) {
-			best = min(best, cost(holders))
+		if len(replicas) == bits.OnesCount(set) && satisfiesPolicy(fn.Policy(), replicas, v) {
+			best = min(best, cost(replicas))
 		}
 	}
-	if !satisfiesPolicy(fn.Policy(), got.Holders, v) || math.IsInf(best, 1) {
-		return 0, fmt.Errorf("replicas %v do not satisfy policy %+v", got.Holders, *fn.Policy())
+	if !satisfiesPolicy(fn.Policy(), got.Replicas, v) || math.IsInf(best, 1) {
+		return 0, fmt.Errorf("replicas %v do not satisfy policy %+v", got.Replicas, *fn.Policy())
 	}
-	return cost(got.Holders)/best - 1, nil
+	return cost(got.Replicas)/best - 1, nil
 }
 
 // smallCluster generates eight nodes and one function with demand from random regions.
@@ -96,14 +96,14 @@ func smallCluster(r *rand.Rand) (*perigee.View, *perigee.Function) {
 }
 
 // satisfiesPolicy reports whether the replicas satisfy the policy, assuming that all nodes are healthy.
-func satisfiesPolicy(p *perigee.Policy, holders []perigee.NodeID, v *perigee.View) bool {
+func satisfiesPolicy(p *perigee.Policy, replicas []perigee.NodeID, v *perigee.View) bool {
 	allowed, in := 0, map[perigee.Region]int{}
 	for id, n := range v.Observed.Nodes {
 		_, ok := placement.Allowed(p, n.NodeClaims, v.Desired.Regions)
 		if ok {
 			allowed++
 		}
-		if slices.Contains(holders, id) {
+		if slices.Contains(replicas, id) {
 			if !ok {
 				return false
 			}
@@ -120,6 +120,6 @@ func satisfiesPolicy(p *perigee.Policy, holders []perigee.NodeID, v *perigee.Vie
 			return false
 		}
 	}
-	return len(holders) >= min(placement.BaseHolders, allowed) && (p.Max == 0 || len(holders) <= p.Max) &&
+	return len(replicas) >= min(placement.BaseReplicas, allowed) && (p.Max == 0 || len(replicas) <= p.Max) &&
 		(p.Survive != perigee.SurviveRegion || len(in) >= 2)
 }

@@ -79,9 +79,9 @@ func (w *RouteWorld) Run(seconds int) {
 		if i%reportInterval == 0 {
 			w.measure()
 		}
-		before := w.Fleet.Plan(w.fn).Holders
+		before := w.Fleet.Plan(w.fn).Replicas
 		w.Tick()
-		for _, id := range w.Fleet.Plan(w.fn).Holders {
+		for _, id := range w.Fleet.Plan(w.fn).Replicas {
 			if !slices.Contains(before, id) {
 				w.Moves++
 			}
@@ -163,12 +163,12 @@ func (w *RouteWorld) cost(gateways []*perigee.Peer, replicas int, latency func(s
 func (w *RouteWorld) ExtraCost() (extra, withoutProfile float64, err error) {
 	nodes := w.View.Observed.Nodes
 	gateways := slices.DeleteFunc(w.View.Observed.ByID(), func(n *perigee.Peer) bool { return n.Traffic[w.fn.Name].Asked == 0 })
-	holders := w.Fleet.Plan(w.fn).Holders
-	if !satisfiesPolicy(w.fn.Policy(), holders, w.View) {
-		return 0, 0, fmt.Errorf("replicas %v do not satisfy policy %+v", holders, *w.fn.Policy())
+	replicas := w.Fleet.Plan(w.fn).Replicas
+	if !satisfiesPolicy(w.fn.Policy(), replicas, w.View) {
+		return 0, 0, fmt.Errorf("replicas %v do not satisfy policy %+v", replicas, *w.fn.Policy())
 	}
 	routed := func(costs []placement.RouteCost) float64 {
-		return w.cost(gateways, len(holders), func(route simulatedRoute, gateway *perigee.Peer) time.Duration {
+		return w.cost(gateways, len(replicas), func(route simulatedRoute, gateway *perigee.Peer) time.Duration {
 			var cost *placement.RouteCost
 			if i := slices.IndexFunc(costs, func(c placement.RouteCost) bool { return c.Route == "GET "+route.path+"/*" }); i >= 0 {
 				cost = &costs[i]

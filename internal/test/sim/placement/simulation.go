@@ -67,7 +67,7 @@ func (c *Simulation) updateReplicas(fn *perigee.Function) {
 		since = map[perigee.NodeID]time.Time{}
 		c.plannedSince[fn.Live.ID] = since
 	}
-	holders := c.Fleet.Plan(fn).Holders
+	replicas := c.Fleet.Plan(fn).Replicas
 	warmth := func(id perigee.NodeID, w perigee.Warmth) {
 		if c.View.Observed.Nodes[id].Revisions[fn.Live.ID] == w {
 			return
@@ -80,7 +80,7 @@ func (c *Simulation) updateReplicas(fn *perigee.Function) {
 			p.Revisions[fn.Live.ID] = w
 		})
 	}
-	for _, id := range holders {
+	for _, id := range replicas {
 		if since[id].IsZero() {
 			since[id] = c.Now
 		}
@@ -89,7 +89,7 @@ func (c *Simulation) updateReplicas(fn *perigee.Function) {
 		}
 	}
 	for id := range since {
-		if !slices.Contains(holders, id) {
+		if !slices.Contains(replicas, id) {
 			delete(since, id)
 			warmth(id, perigee.Absent)
 		}

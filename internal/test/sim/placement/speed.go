@@ -64,9 +64,9 @@ func MovedReplicaFraction(v *perigee.View) float64 {
 	for _, id := range slices.Sorted(maps.Keys(v.Observed.Nodes)) {
 		after := before.Next(withNode(v, id, func(p *perigee.Peer) { p.State = perigee.NodeDead }))
 		for _, fn := range v.Desired.Functions {
-			was := before.Plan(fn).Holders
+			was := before.Plan(fn).Replicas
 			held += len(was)
-			for _, h := range after.Plan(fn).Holders {
+			for _, h := range after.Plan(fn).Replicas {
 				if !slices.Contains(was, h) {
 					moved++
 				}
@@ -81,8 +81,8 @@ func FirstPlanMismatch(f *placement.Fleet, v *perigee.View) string {
 	fresh := placement.NewFleet(v)
 	for _, name := range slices.Sorted(maps.Keys(v.Desired.Functions)) {
 		fn := v.Desired.Functions[name]
-		if a, b := f.Plan(fn), fresh.Plan(fn); !slices.Equal(a.Holders, b.Holders) || !maps.Equal(a.Warm, b.Warm) {
-			return fmt.Sprintf("function %s: the incremental plan %v differs from the full plan %v", name, a.Holders, b.Holders)
+		if a, b := f.Plan(fn), fresh.Plan(fn); !slices.Equal(a.Replicas, b.Replicas) || !maps.Equal(a.Warm, b.Warm) {
+			return fmt.Sprintf("function %s: the incremental plan %v differs from the full plan %v", name, a.Replicas, b.Replicas)
 		}
 	}
 	return ""

@@ -49,10 +49,10 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 		entries = append(entries, id)
 	}
 	slices.Sort(entries)
-	holders := make([][]perigee.NodeID, warmSimFunctionCount)
+	replicas := make([][]perigee.NodeID, warmSimFunctionCount)
 	for _, i := range r.Perm(warmSimFunctionCount) {
-		holders[i] = fleet.Plan(v.Desired.Functions[fmt.Sprintf("fn-%d", i)]).Holders
-		for _, id := range holders[i] {
+		replicas[i] = fleet.Plan(v.Desired.Functions[fmt.Sprintf("fn-%d", i)]).Replicas
+		for _, id := range replicas[i] {
 			pools[id].recordRequest(i, now)
 		}
 	}
@@ -71,7 +71,7 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 			}
 		}
 		i, _ := slices.BinarySearch(sums, r.Float64()*sum)
-		id, loaded := chooseReplica(holders[i], i, pools, v, entries[r.IntN(len(entries))])
+		id, loaded := chooseReplica(replicas[i], i, pools, v, entries[r.IntN(len(entries))])
 		if loaded {
 			warm++
 		}
@@ -82,10 +82,10 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 }
 
 // chooseReplica returns the nearest warm replica, or the nearest replica if none is warm.
-func chooseReplica(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*loadedFunctions, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
+func chooseReplica(replicas []perigee.NodeID, i int, pools map[perigee.NodeID]*loadedFunctions, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
 	from, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[entry].Region)
 	var least time.Duration
-	for _, id := range holders {
+	for _, id := range replicas {
 		at, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[id].Region)
 		way := from.Point.EstimateRTT(at.Point)
 		_, has := pools[id].lastRequest[i]

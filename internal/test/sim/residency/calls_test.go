@@ -75,9 +75,9 @@ func newCallWorld(t *testing.T, rng *rand.Rand, seen map[string]int) *callWorld 
 	}
 	planner := placement.NewPlanner(w.view)
 	for _, fn := range w.view.Desired.ByName() {
-		holders, possible, planned := planner.Plan(fn).Holders, false, false
+		replicas, possible, planned := planner.Plan(fn).Replicas, false, false
 		for _, p := range w.view.Observed.ByID() {
-			allowed, holds := w.allowed(fn.Policy(), p.NodeClaims), slices.Contains(holders, p.ID)
+			allowed, holds := w.allowed(fn.Policy(), p.NodeClaims), slices.Contains(replicas, p.ID)
 			if holds || (allowed && rng.IntN(2) == 0) { // as if left by an earlier plan
 				p.Revisions[fn.Live.ID] = perigee.Warm
 			}
@@ -86,7 +86,7 @@ func newCallWorld(t *testing.T, rng *rand.Rand, seen map[string]int) *callWorld 
 			}
 		}
 		if possible && !planned {
-			t.Errorf("%s can make its calls on none of its replicas %v", fn.Name, holders)
+			t.Errorf("%s can make its calls on none of its replicas %v", fn.Name, replicas)
 		}
 	}
 	return w

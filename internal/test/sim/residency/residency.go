@@ -283,7 +283,7 @@ func (w *World) forwardForgedRequest(from *simNode) {
 func (w *World) checkPlacementDecisions(m *simNode) {
 	planner := placement.NewPlanner(m.view)
 	for _, fn := range m.view.Desired.Functions {
-		for _, h := range planner.Plan(fn).Holders {
+		for _, h := range planner.Plan(fn).Replicas {
 			w.PlannedReplicas++
 			if !w.allowed(fn.Policy(), w.byID[h].NodeClaims) {
 				w.ForbiddenReplicas++

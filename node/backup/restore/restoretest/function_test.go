@@ -108,7 +108,7 @@ func (w *world) movePrimary() perigee.NodeID {
 	w.must(err)
 	members := w.nodes.Members()
 	to := members[0].ID()
-	if before.Homes["shop"].Node == to {
+	if before.Primaries["shop"].Node == to {
 		to = members[1].ID()
 	}
 
@@ -116,8 +116,8 @@ func (w *world) movePrimary() perigee.NodeID {
 	for _, m := range members {
 		poll.NoError(w.t, time.Minute, "the new primary", func() error {
 			s, err := w.connect(m).State(w.ctx, "shop")
-			if err == nil && s.Homes["shop"].Node != to {
-				return fmt.Errorf("%s names %s", m.ID(), s.Homes["shop"].Node)
+			if err == nil && s.Primaries["shop"].Node != to {
+				return fmt.Errorf("%s names %s", m.ID(), s.Primaries["shop"].Node)
 			}
 			return err
 		})

@@ -46,7 +46,7 @@ func TestContainersRecoverFromFaults(t *testing.T) {
 	}
 	serves := func() bool { return c.request("fra-1", http.MethodGet, "web", "").status == http.StatusOK }
 	c.await("the end of the canary run", func() bool {
-		return serves() && len(c.Member("fra-1").View().Observed.Nodes["fra-1"].Trials) == 0
+		return serves() && len(c.Member("fra-1").View().Observed.Nodes["fra-1"].Canaries) == 0
 	})
 
 	c.run("the sandbox service is replaced by one without layers", func(t *testing.T, c cluster) {
@@ -66,7 +66,7 @@ func TestContainersRecoverFromFaults(t *testing.T) {
 		c.awaitGreeting("web", "bad")
 		c.request("fra-1", http.MethodPost, "web/exit", "x")
 		c.await("the failed canary run", func() bool {
-			return c.Member("fra-1").View().Observed.Nodes["fra-1"].Trials[id] == perigee.TrialFailed
+			return c.Member("fra-1").View().Observed.Nodes["fra-1"].Canaries[id] == perigee.CanaryFailed
 		})
 		c.awaitGreeting("web", "good")
 	})
@@ -90,7 +90,7 @@ func TestStalledServerIsReportedUntilItResponds(t *testing.T) {
 	c.awaitProblem("fra-1", admin.ProblemContainerFailing, "neither requests nor a probe")
 	c.awaitStopped("web", "fra-1")
 	upload.Close()
-	c.awaitStatus("web", "running", func(s *admin.FunctionStatus) bool { return len(s.Holders) == 1 && !s.Holders[0].Stopped })
+	c.awaitStatus("web", "running", func(s *admin.FunctionStatus) bool { return len(s.Replicas) == 1 && !s.Replicas[0].Stopped })
 	if c.get("fra-1", "web").body != before.body {
 		t.Error("the instance was replaced, although it had lost no request")
 	}

@@ -90,7 +90,7 @@ func (c cluster) awaitStatus(name, what string, done func(*admin.FunctionStatus)
 func (c cluster) awaitStopped(name string, node perigee.NodeID) {
 	c.t.Helper()
 	c.awaitStatus(name, "stopped", func(s *admin.FunctionStatus) bool {
-		return slices.ContainsFunc(s.Holders, func(h admin.Holder) bool { return h.Node == node && h.Stopped })
+		return slices.ContainsFunc(s.Replicas, func(h admin.Replica) bool { return h.Node == node && h.Stopped })
 	})
 }
 

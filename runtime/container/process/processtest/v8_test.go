@@ -136,7 +136,7 @@ func TestIdleV8ProcessesStayUntilTheirMemoryIsNeeded(t *testing.T) {
 	c.get("fra-1", "third/leak?140")
 	c.awaitStatus("first", "stopped", func(s *admin.FunctionStatus) bool {
 		c.expect("third", processes["third"])
-		return len(s.Holders) == 1 && s.Holders[0].Stopped
+		return len(s.Replicas) == 1 && s.Replicas[0].Stopped
 	})
 	if c.get("fra-1", "first").body == processes["first"] {
 		t.Error("the stopped process answers")

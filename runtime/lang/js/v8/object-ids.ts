@@ -10,7 +10,7 @@ const jurisdictions = ['', 'eu', 'fedramp'];
 
 interface ClassDescription {
   namespace: string;
-  /** The birth cell of new objects, by jurisdiction. */
+  /** The directory of new objects, by jurisdiction. */
   cells?: number[];
   error?: string;
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// EnsureBirthCell is like EnsureCell for a cell with a given number, which has retired or is from another cluster. Its
+// EnsureDirectory is like EnsureCell for a cell with a given number, which has retired or is from another cluster. Its
 // anchor is the function's primary, or the nearest node in its jurisdiction. It needs no minimum of nodes.
-func (s *CellService) EnsureBirthCell(ctx context.Context, key Key) error {
+func (s *CellService) EnsureDirectory(ctx context.Context, key Key) error {
 	if key.isReady(s.cfg.View()) {
 		return nil
 	}
 	_, err := s.requestCell(ctx, key.Function, "/state/birth-cell/"+key.String(), func(ctx context.Context) (Key, error) {
-		return key, s.ensureBirthCellAsPrimary(ctx, key)
+		return key, s.ensureDirectoryAsPrimary(ctx, key)
 	})
 	if err != nil {
 		return fmt.Errorf("create the cell %s, which the object's ID names: %w", key, err)
@@ -24,15 +24,15 @@ func (s *CellService) EnsureBirthCell(ctx context.Context, key Key) error {
 	return nil
 }
 
-func (s *CellService) serveBirthCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *CellService) serveDirectory(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	key, err := ParseKey(r.PathValue("function"))
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "%v", err)
 	}
-	return Respond(r, http.StatusOK, http.Header{}, []byte(key.String())), s.ensureBirthCellAsPrimary(r.Context(), key)
+	return Respond(r, http.StatusOK, http.Header{}, []byte(key.String())), s.ensureDirectoryAsPrimary(r.Context(), key)
 }
 
-func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
+func (s *CellService) ensureDirectoryAsPrimary(ctx context.Context, key Key) error {
 	for !key.isReady(s.cfg.View()) {
 		g, err := s.groups.leadingReplica(key.Function)
 		if err != nil {
@@ -43,7 +43,7 @@ func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) err
 			if listed && !isRetired(entry) {
 				return nil, nil
 			}
-			cell, err := s.birthCell(key)
+			cell, err := s.directoryCell(key)
 			cell.Group = entry.Group
 			if err == nil && !listed && s.groups.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) { // an ID that was issued must work
 				err = asyncCellsError(key.Function)
@@ -70,9 +70,9 @@ func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) err
 	return nil
 }
 
-// birthCell returns the first entry of a cell. Anyone can make up an ID, so only the numbers that EnsureCell gives out are
+// directoryCell returns the first entry of a cell. Anyone can make up an ID, so only the numbers that EnsureCell gives out are
 // accepted. Such cells share their anchor, so they take little from perigee.MaxCells, and soon retire if they stay empty.
-func (s *CellService) birthCell(key Key) (cell perigee.Cell, err error) {
+func (s *CellService) directoryCell(key Key) (cell perigee.Cell, err error) {
 	v := s.cfg.View()
 	if n := key.Cell % perigee.CellsPerJurisdiction; n == 0 || n > perigee.MaxCells || key.Cell > maxCellNumber {
 		return cell, fmt.Errorf("%d is not a valid number for a cell", key.Cell)
