@@ -12,11 +12,11 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestNodeThatCannotReachTheDatabaseIsNamedAndAvoided(t *testing.T) {

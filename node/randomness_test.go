@@ -12,10 +12,10 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // The program draws its bytes only for one value of a secret, so that a revision which does so can become live.

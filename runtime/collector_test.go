@@ -5,8 +5,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestJavaScriptGarbageDoesNotExhaustMemory(t *testing.T) {

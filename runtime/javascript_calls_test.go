@@ -12,9 +12,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 const calleeScript = `import { RpcTarget, WorkerEntrypoint } from 'cloudflare:workers';

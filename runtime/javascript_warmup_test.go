@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // expectWarmUp loads a program with the warm-up paths /first and /warm. Its responses must begin with prefix and end with

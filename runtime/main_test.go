@@ -14,9 +14,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // Like perigee, the test binary also acts as the compiler process. With the argument "engine", it compiles modules that

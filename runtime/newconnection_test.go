@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestJavaScriptClientsAskForNewConnectionsAsInNode(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"testing/fstest"
 
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // Each program hands out its top-level value in pieces, as a library does with its pool, and fails after the second.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // returnCases leave frames that still have scopes. Each is the body of a sloppy async function, and Node.js has the same result.

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // callbackWriter runs a function before it accepts each write.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // fuelByPath loads a function and returns the least fuel of a few requests for each path. /echo gets a body of 1 MiB.

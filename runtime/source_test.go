@@ -12,9 +12,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // Each request continues from the state after startup, with its own random numbers. A program that fails to start is

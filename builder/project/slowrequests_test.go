@@ -17,12 +17,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/inputs"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // TestMeasuresPartsOfSlowRequests is a part of `make bench-dashboard`. Which part is the largest depends on the machine.

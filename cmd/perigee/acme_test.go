@@ -19,8 +19,8 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
 	"github.com/perigee-edge/perigee/internal/test/clockoffset"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/browser"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/survive"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // TestChatExampleLosesNoMessageWhenItsPrimaryIsKilled has two tabs in Chromium use the regions that are not the primary's.

@@ -20,10 +20,10 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // guideBlockPattern matches a heading, or a code block with the paragraph before it.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 

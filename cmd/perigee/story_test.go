@@ -15,10 +15,10 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // The end-to-end scripts run the real program as separate processes on loopback addresses.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 type writerFunc func(text string)

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 const printsAddress = `export default async (request) => new Response(

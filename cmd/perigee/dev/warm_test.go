@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 func TestOnlySuccessfulGETsWithoutQueryAreCandidatesForWarmUpPaths(t *testing.T) {

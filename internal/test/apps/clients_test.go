@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // compareClient runs the app's client against its reference, and then through three gateways in turn.

@@ -18,8 +18,8 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/launch"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // suite is the node and the tools that all apps share. Apps run one at a time, so they also share the ports.

@@ -15,9 +15,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // CodeDir is a code cache shared by all tests, so that each guest is compiled once. Main sets it.

@@ -20,13 +20,13 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // patience limits every wait. It is far more than a busy machine needs.

@@ -13,12 +13,12 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/project"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/node/join"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 const (

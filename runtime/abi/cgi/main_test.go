@@ -19,10 +19,10 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/experimental"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 var limits = abi.Limits{Response: 4 << 20, Buffer: 1 << 20, Headers: 50, HeaderBytes: 8 << 10}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/tetratelabs/wazero"
 
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/testprog"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip1"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 )
 
 // Each of the three runs has its own system state and exits differently.

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/pipeline"
 	"github.com/perigee-edge/perigee/builder/project"
+	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -22,7 +23,6 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/runtime/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
