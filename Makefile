@@ -202,7 +202,7 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble bin/v8
 		go test -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestProductOutlivesMaintenanceAndFaults$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.
-sequential = internal/test/sim/.*|runtime/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|schedule
+sequential = internal/test/sim/.*|runtime/wasm/(wasmbin|component)|builder/(project|pyproject)|placement|internal/manifest/schedule
 # QUICK=1 selects the request path and the core of Raft. The slowest start first.
 quickrace = ./node ./internal/cluster/peerlink ./storage/replica ./edgeproxy/... ./runtime ./runtime/abi/... ./runtime/overload ./runtime/sandbox ./runtime/snapshot ./node/worker
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
@@ -296,7 +296,7 @@ cross: ## build for every supported system
 
 # The other tests start Unix programs or whole nodes.
 windowstests = ./builder/... ./cmd/perigee/dev ./internal/bundle/selection \
-	$(addprefix ./internal/sys/,atomicfile osfile strict vfs)
+	$(addprefix ./internal/sys/,osfile strict vfs)
 
 .PHONY: typecheck
 typecheck: ## check that the code and its tests compile for macOS and Windows, without building them

@@ -5,8 +5,7 @@
 // other package can depend on it. Values reachable from a View are shared between goroutines and must never be
 // modified; the View's writer builds new ones instead.
 //
-// This package is meant for other programs too, as are the packages node, node/admin, configs and placement, and the Go SDK in
-// guest. The other public packages are parts of a node. Only the names that the manual shows stay compatible.
+// Only the Go names that the manual shows stay compatible. They are in this package, node/admin and the Go SDK in guest.
 package perigee
 
 import (

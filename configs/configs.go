@@ -3,8 +3,6 @@
 // come from its certificate.
 //
 // The directory also contains the systemd units and the AppArmor profile.
-//
-// This package is meant for other programs too.
 package configs
 
 import (

@@ -188,9 +188,9 @@ func TestEveryAdminRouteHasEntryInPermissionTable(t *testing.T) {
 	registration := regexp.MustCompile(`(?:\.Handle(?:Func)?\(\s*|\t\{)"((?:[A-Z]+ )?/v\d+/[^"]*)"`)
 	files, _ := filepath.Glob("*.go")
 	nested, _ := filepath.Glob("*/*.go")
-	ops, _ := filepath.Glob("../internal/ops/*/*.go")
+	deeper, _ := filepath.Glob("*/*/*.go")
 	listed := map[string]bool{admin.InvokePath: false}
-	for _, file := range slices.Concat(files, nested, ops) {
+	for _, file := range slices.Concat(files, nested, deeper) {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

@@ -2,13 +2,13 @@
 // in-place upgrades.
 //
 // The components are in subpackages: join manages membership, worker replicates and runs functions, deploy handles
-// deploys, webcert manages TLS certificates, logs buffers function logs, and billing tracks costs. Package admin
-// defines the admin API, and control has helpers for requests between nodes. Outside this directory, edgeproxy serves
-// clients, placement decides where functions run, and gossip replicates the cluster metadata.
+// deploys, trigger runs schedules and queues, certs manages TLS certificates, monitor watches the cluster, backup saves and
+// restores it, and billing tracks costs. Package admin defines the admin API, adminapi serves it, and peercall has the calls
+// between nodes. ARCHITECTURE.md shows the packages outside this directory.
 //
 // Several nodes can run in one process. New starts nothing. Run owns every goroutine and returns when all have exited.
 //
-// This package is meant for other programs too. The example starts a node and deploys a function to it.
+// The example starts a node and deploys a function to it.
 package node
 
 import (

@@ -24,6 +24,4 @@
 // ranked: for plans by location, spread and rendezvous hashing (draft.go), and for requests by priority class,
 // round-trip time and load (rank.go). Explanations come from the same code; see verdict.go and shortfall.go for plans,
 // and refusal.go for requests.
-//
-// This package is meant for other programs too.
 package placement

@@ -35,7 +35,7 @@ func sources(t *testing.T) (files []*ast.File, fset *token.FileSet) {
 // The package may import only pure packages, and may use package time for its types but not its clock. It has no
 // package-level variables and starts no goroutines.
 func TestPackageHasNoIOClockOrState(t *testing.T) {
-	imports := []string{"cmp", "errors", "fmt", "maps", "math", "slices", "strconv", "strings", "time", "github.com/perigee-edge/perigee", "github.com/perigee-edge/perigee/internal/cluster/feature", "github.com/perigee-edge/perigee/internal/manifest", "github.com/perigee-edge/perigee/internal/manifest", "github.com/perigee-edge/perigee/internal/manifest"}
+	imports := []string{"cmp", "errors", "fmt", "maps", "math", "slices", "strconv", "strings", "time", "github.com/perigee-edge/perigee", "github.com/perigee-edge/perigee/internal/cluster/feature", "github.com/perigee-edge/perigee/internal/manifest"}
 	ofTime := []string{"Time", "Duration", "Millisecond", "Microsecond", "Second", "Minute", "Hour"}
 	files, fset := sources(t)
 	for _, f := range files {

@@ -26,7 +26,7 @@ const (
 
 // These packages and files hold history and bills.
 var (
-	historyPackages = []string{"node/monitor/history", "usage", "node/billing"}
+	historyPackages = []string{"node/monitor/history", "node/billing/usage", "node/billing"}
 	historyFiles    = []string{"history.log", "usage", "hours"}
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
-// service runs package state in this process, as the only node of a cluster with one function.
+// service runs package kv in this process, as the only node of a cluster with one function.
 type service struct {
 	*kv.Service
 	view atomic.Pointer[perigee.View]

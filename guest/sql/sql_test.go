@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The sample project sqlite.txtar in internal/builder/project compares the dialects with the original drivers.
+// The sample project sqlite.txtar in builder/project compares the dialects with the original drivers.
 
 // script answers the calls of a driver in order, and records them.
 type script struct{ answers, calls []string }

@@ -16,7 +16,7 @@ const (
 )
 
 var (
-	// objectKeyPattern matches CLASS, FUNCTION.CLASS and CLASS~N (see package manifest).
+	// objectKeyPattern matches CLASS, FUNCTION.CLASS and CLASS~N (see manifest.FindClass).
 	objectKeyPattern       = regexp.MustCompile(`^([a-z0-9-]{1,63}\.)?[A-Za-z_$][\w$]{0,99}(~\d{1,4})?$`)
 	objectNamespacePattern = regexp.MustCompile(`^[\w$~-]{1,128}$`)
 )

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// This part of the package derives a function's behaviour from its manifest, where that follows from several keys or from their absence.
+// These rules derive a function's behaviour from its manifest, where that follows from several keys or from their absence.
 // Gateways, workers and commands must agree on the answers. It does no I/O.
 
 // NearbyVoter is the longest round trip to a voter with which a cell still gets new objects. A first call waits for about three

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 )
 
-// This part of the package decides which Durable Objects a function may call, and which changes to its classes a deploy may
+// These rules decide which Durable Objects a function may call, and which changes to its classes a deploy may
 // make. It does no I/O.
 //
 // A key of Manifest.Objects is usually the name of a class. FUNCTION.CLASS tells apart classes of other functions, and

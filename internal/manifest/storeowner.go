@@ -17,7 +17,7 @@ type SharingRefusal struct {
 func (r *SharingRefusal) Error() string { return r.Message }
 
 // FindStoreOwner returns the manifest that owns a store which the function user binds, and the store's declaration there. It fails
-// unless isListed (see package manifest) accepts the store's allowed_functions. The owner's live revision decides, so
+// unless isListed (see consent.go) accepts the store's allowed_functions. The owner's live revision decides, so
 // withdrawing the consent needs no deploy of user.
 func FindStoreOwner(v *perigee.View, user string, s Store, isListed func(owner *perigee.Manifest, patterns []string) bool) (*perigee.Manifest, Store, *SharingRefusal) {
 	s.Name = s.Name[strings.LastIndexByte(s.Name, '.')+1:] // a class may be declared as FUNCTION.CLASS

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// This part of the package describes each kind of store once: buckets, SQL databases, blob stores and classes of Durable Objects.
+// StoreKinds describes each kind of store once: buckets, SQL databases, blob stores and classes of Durable Objects.
 // Code that lists, shares or drops stores sees all of them as a Store. It does no I/O.
 
 // StoreKind is a kind of store.
@@ -25,7 +25,7 @@ type StoreKind struct {
 type Store struct {
 	Kind     *StoreKind
 	Name     string
-	Stored   string // the name under which the data is stored (see package manifest)
+	Stored   string // the name under which the data is stored (see StoredName)
 	External string // the service that has the data; "" = the nodes
 	Binding  string // the name in a JavaScript program's env; "" for the default, and for a class, which may have several
 	Reads    string

@@ -2,7 +2,7 @@ package reqctx
 
 import "net/http"
 
-// This part of the package recognizes the requests that carry an RPC session of a service binding. The body of such a request stays
+// This file recognizes the requests that carry an RPC session of a service binding. The body of such a request stays
 // open for as long as the call and its stubs last, so no part of a node may wait for its end. The messages are described in
 // runtime/lang/js/rpc/frames.ts.
 

@@ -55,7 +55,7 @@
 //
 // A record frame is a big-endian uint32 length followed by that many bytes. Errors are {"error": "…"}.
 //
-// This package is meant for other programs too. The example of package node deploys a function with it.
+// The example of package node deploys a function with this package.
 package admin
 
 import (

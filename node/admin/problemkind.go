@@ -2,7 +2,7 @@ package admin
 
 import "slices"
 
-// This part of the package describes each kind of problem once. The summary of `perigee status`, the dashboard's badges and
+// ProblemKinds describes each kind of problem once. The summary of `perigee status`, the dashboard's badges and
 // the manual's reference read its table, and a test compares the table with the alert rules.
 //
 // To add a kind, declare its constant in problems.go, add an entry to ProblemKinds, and report it from package diagnosis. Metrics,

@@ -6,7 +6,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// This part of the package enforces a monthly spending limit across nodes without a network round trip for each request.
+// A Ledger, with each node's Allowance, enforces a monthly spending limit across nodes without a network round trip for each request.
 //
 // One node, the budget's coordinator, grants allowances to the others. A node requests more
 // before it runs out, doubles its requests while it spends quickly, and returns any surplus. The whole budget can

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
-// This part of the package decides which functions may send to the queue of another function. It does no I/O.
+// This file decides which functions may send to the queue of another function. It does no I/O.
 
 // SendVerdict says whether a function may send to a queue, or why it may not.
 type SendVerdict int

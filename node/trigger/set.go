@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This part of the package decides which triggers of a function are in effect during and after a rollout, and
+// FunctionTriggers decides which triggers of a function are in effect during and after a rollout, and
 // since when. It does no I/O.
 
 // Trigger is a trigger together with the parts of its manifest that determine how it is delivered.

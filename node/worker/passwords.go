@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// passwordDigests holds, in memory, the digests with which this node's gateway checks passwords (see package password). A
+// passwordDigests holds, in memory, the digests with which this node's gateway checks passwords (see manifest.PasswordDigest). A
 // gateway that may not read a secret asks the nodes that may, once for each version:
 //
 //	POST /passwords/{function}/{name}/{version} -> the digest

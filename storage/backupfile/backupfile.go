@@ -9,7 +9,7 @@
 //	1 head    deterministic CBOR of Head; once, first
 //	2 record  a signed record (package record), as it is
 //	3 bundle  the BLAKE3 digest of an archive, 32 bytes, and the archive
-//	5 state   the length of a function's name, 1 byte; the name; a part of the function's dump (package state)
+//	5 state   the length of a function's name, 1 byte; the name; a part of the function's dump (package kv)
 //	6 store   like state, for a part that starts with SnapshotPrefix
 //	7 cells   empty; present if a function has cells, whose store entries have names such as chat@3
 //	4 end     once, last: the Ed25519 signature, by the node of the head's chain, over the ASCII text

@@ -1,5 +1,5 @@
 // Package group runs the replica group of each function. It chooses the members, routes calls to the primary, and
-// handles failover. It does not know what the calls mean: each kind of storage, such as the buckets of package state,
+// handles failover. It does not know what the calls mean: each kind of storage, such as the buckets of package kv,
 // registers a Kind whose handlers run on the primary.
 //
 // A function has one database (package store), which one Raft group (package replica) replicates among the nodes that

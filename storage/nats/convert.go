@@ -4,7 +4,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// This file converts entries and limits between the types of package store and those of package engine. The latter
+// This file converts entries and limits between the types of package store and those of this package. The latter
 // are part of the public API, and define the format of dumps, of queue messages between nodes, and of buckets in NATS.
 
 // MessageBucket is the name of the bucket that holds a function's queue messages.
@@ -33,7 +33,7 @@ func DecodeEntries(list []*Entry) (out []*store.Entry) {
 	return out
 }
 
-// EncodeEntry converts an entry to the form of package engine.
+// EncodeEntry converts an entry to the form of this package.
 func EncodeEntry(e *store.Entry) *Entry {
 	return &Entry{
 		Key:     e.Key,
@@ -58,7 +58,7 @@ func DecodeLimits(bucket string, l Limits) store.Limits {
 	}
 }
 
-// EncodeLimits converts a bucket's limits to the form of package engine.
+// EncodeLimits converts a bucket's limits to the form of this package.
 func EncodeLimits(l store.Limits) Limits {
 	return Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
-// This part of the package performs an operator's commands on whole SQL databases: export, import, restore and deletion.
+// An Admin performs an operator's commands on whole SQL databases: export, import, restore and deletion.
 //
 // These can take longer than a routed call may, and move much data. So a short call first finds the primary, and the
 // command then goes to that node once, over the bulk link. The package owns no goroutine beyond the export that is being read.
 
-// AdminConfig holds the dependencies of a Admin.
+// AdminConfig holds the dependencies of an Admin.
 type AdminConfig struct {
 	Groups *group.Service
 	Pages  *pagedb.Set
@@ -56,7 +56,7 @@ const (
 	Delete        = "delete"
 )
 
-// NewAdmin registers a Admin with the groups.
+// NewAdmin registers an Admin with the groups.
 func NewAdmin(c AdminConfig) *Admin {
 	s := &Admin{cfg: c}
 	s.kind = &group.Kind{

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
-// This part of the package sends a file, the target, as a compressed difference from files that the receiver has, the bases. The
+// A Difference sends a file, the target, as a compressed difference from files that the receiver has, the bases. The
 // receiver lists the content-defined chunks of each base in an Index, so the sender needs only the target. The receiver
 // must verify the result, because the hashes of chunks are short. The package starts no goroutines.
 //

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 )
 
-// This part of the package writes files atomically by renaming a temporary file in the same directory. Readers see either the
+// This file writes files atomically by renaming a temporary file in the same directory. Readers see either the
 // old or the new content, even after a crash. Goroutines and processes may write the same file concurrently, and the
 // last writer wins. Files have mode 0600.
 //

@@ -5,7 +5,7 @@ import (
 	"os"
 )
 
-// This part of the package takes advisory locks on files and directories. Closing the file releases its lock, and so does the end
+// The functions in lock*.go take advisory locks on files and directories. Closing the file releases its lock, and so does the end
 // of the process.
 
 // OpenLocked creates a file if necessary, and locks it as TryLock does.

@@ -1,4 +1,5 @@
-// Package osfile has the operations on files that differ between Unix and Windows. On Unix, each is the plain system call.
+// Package osfile has the operations on files that package os lacks, or that differ between Unix and Windows: atomic writes,
+// locks, private files and scratch space.
 //
 // Perigee renames and deletes files that are still open, which Windows allows only if they were opened with this package.
 package osfile

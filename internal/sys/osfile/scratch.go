@@ -2,7 +2,7 @@ package osfile
 
 import "os"
 
-// This part of the package chooses the directory for temporary files that may be larger than memory, such as an unpacked backup.
+// This file chooses the directory for temporary files that may be larger than memory, such as an unpacked backup.
 
 // ScratchDir returns TMPDIR if it is set. Otherwise it returns /tmp, or /var/tmp on systems that keep /tmp in memory, such as
 // Debian 13 and Fedora.

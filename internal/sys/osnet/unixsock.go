@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// This part of the package opens Unix sockets in directories of any depth.
+// This file opens Unix sockets in directories of any depth.
 //
 // The address of a socket holds only about 100 bytes. A longer path is reached through a temporary link to its
 // directory, so the socket stays where it is, and that directory's permissions still protect it.

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
 
-// This part of the package writes exported data into a bucket, a blob store or a class of Durable ObjectImport of a running cluster.
+// An import writes exported data into a bucket, a blob store or a class of Durable Objects of a running cluster.
 //
 // Such an import is many writes. It therefore reads its input twice: first to refuse it if it exceeds a limit of the store, and
 // then to write it. Before each write, it can save the earlier value in an undo file, which has the format of the input.

@@ -1,6 +1,6 @@
 // Package upload is one node's part of continuous backup. For each enabled destination, the node uploads the records that it
 // knows (records.go), the code that it stores (files.go) and the state of the groups that it leads (group.go). Package
-// offsite defines the format. A node that lacks writes of a stream continues in a separate history (forks.go). It lists what
+// backup defines the format. A node that lacks writes of a stream continues in a separate history (forks.go). It lists what
 // it has saved, and uploads a new copy of anything that is damaged (audit.go).
 //
 // Nothing waits for an upload, and nothing is spooled: changes are read from the Raft log, which a group keeps up to a

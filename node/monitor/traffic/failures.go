@@ -2,7 +2,7 @@ package traffic
 
 import "time"
 
-// This part of the package decides whether a function is failing, and summarizes why. It does no I/O.
+// This file decides whether a function is failing, and summarizes why. It does no I/O.
 //
 // Routes compares each request's outcome with what is normal for its route, and Findings judges the resulting symptoms.
 // UncaughtLog counts the exceptions that no response reveals.

@@ -10,7 +10,7 @@ import (
 // This file has the environment variables by which libSQL and S3Variables clients find a function's storage.
 
 const (
-	// S3Host is where a guest reaches its blob stores with S3Variables's API. A store's name precedes it, or starts the path.
+	// S3Host is where a guest reaches its blob stores with S3's API. A store's name precedes it, or starts the path.
 	S3Host = "blob.s3.internal"
 	// S3Region is the region that clients are told to sign for. It says nothing about where the data is.
 	S3Region = "us-east-1"

@@ -9,7 +9,7 @@ import { newContext, type Handler } from './dispatch.ts';
 import { env } from './env.ts';
 import { rehearse } from './rehearsal.ts';
 
-/** Tells the host that a phase has ended, and returns whether the warm-up request may run (wasip2/enginestart.go). */
+/** Tells the host that a phase has ended, and returns whether the warm-up request may run (wasihttp/enginestart.go). */
 const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.phase', name);
 
 // The engine seeds its hash tables on first use. Those random values must not be attributed to the program.
