@@ -253,7 +253,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	}, s.budgetOf(t.key.Function))
 	defer o.outputWaits.Store(false)
 
-	ops := storage.Ops()
+	ops := storageOps(storage)
 	workflow := o.newWorkflow(name)
 	if workflow != nil {
 		workflow.WatchWrites(ops)

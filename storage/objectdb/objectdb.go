@@ -13,9 +13,9 @@
 //
 // The commands of operators travel to the primary as POST /objectdb/FUNCTION/OPERATION.
 //
-// Host operations are synchronous, and borrow a sqlrun connection that objects share. A Ticket completes with the commit of
-// the writes before it. A response or call that follows no write waits for a Barrier instead. If either fails, the storage
-// fails and the instance is destroyed.
+// The methods of a Storage are synchronous, and borrow a sqlrun connection that objects share. Package node/object offers them
+// to guests. A Ticket completes with the commit of the writes before it. A response or call that follows no write waits for a
+// Barrier instead. If either fails, the storage fails and the instance is destroyed.
 //
 // An alarm stays stored until its handler's last transaction deletes it, so a new primary repeats it. Package store names
 // objects with blobs and counts them per namespace, so no listing or sweep walks them. An object without pages or an alarm

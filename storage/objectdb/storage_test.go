@@ -2,7 +2,6 @@ package objectdb
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -12,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -287,24 +286,26 @@ func TestBookmarkIsRestoredForTheNextInstance(t *testing.T) {
 func TestEndlessStatementIsChargedWhileItRuns(t *testing.T) {
 	o := newWorld(t, tempDir(t)).object(1) // on real time, which the time slices need
 	defer o.Close()
-	charged := 0
-	session := hostcall.NewSession(hostcall.Host{Context: ctx, Charge: func(fuel int) {
-		if charged += fuel; charged > 50_000_000 {
-			charged = 0
-			panic("out of fuel")
-		}
-	}}, o.Ops())
-	var request []byte
-	for _, text := range []string{"storage.exec", "[]\nWITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"} {
-		const tagString = 3
-		request = append(binary.LittleEndian.AppendUint32(request, uint32(len(text))<<3|tagString), text...)
-	}
 	defer func() {
 		if _, connections, _ := o.w.Stats(); recover() != "out of fuel" || connections != 0 {
 			t.Errorf("the guest was not stopped, or has left %d connections", connections)
 		}
 	}()
-	session.Call(request)
+	o.OnBehalfOf(&limitedCaller{}, func() {
+		_, _ = o.Exec(ctx, sqlapi.Statement{SQL: "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"})
+	})
+}
+
+// limitedCaller ends its instance as the runtime does.
+type limitedCaller struct{ charged int }
+
+func (c *limitedCaller) Await(wait func()) { wait() }
+
+func (c *limitedCaller) Charge(fuel int) {
+	if c.charged += fuel; c.charged > 50_000_000 {
+		c.charged = 0
+		panic("out of fuel")
+	}
 }
 
 func BenchmarkTurn(b *testing.B) {

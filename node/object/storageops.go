@@ -1,4 +1,4 @@
-package objectdb
+package object
 
 import (
 	"context"
@@ -8,48 +8,63 @@ import (
 	"strings"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // Deployed programs contain their side of these operations, so they may be added to but never changed. The frequent ones take
 // one string, which is the cheapest call for an interpreted guest.
-var operations = map[string]func(*Storage, *hostcall.Call) (any, error){
-	"storage.get":       opGet,
-	"storage.put":       opPut,
-	"storage.delete":    func(st *Storage, c *hostcall.Call) (any, error) { return st.Delete(c.Context(), c.String(0)) },
-	"storage.list":      opList,
-	"storage.deleteAll": func(st *Storage, c *hostcall.Call) (any, error) { return nil, st.DeleteAll(c.Context(), c.Bool(0)) },
-	"storage.exec":      opExec,
-	"storage.size":      func(st *Storage, c *hostcall.Call) (any, error) { return number(st.Size(c.Context())) },
-	"storage.begin":     func(st *Storage, c *hostcall.Call) (any, error) { return nil, st.Begin(c.Context(), c.Bool(0)) },
-	"storage.end":       func(st *Storage, c *hostcall.Call) (any, error) { return nil, st.End(c.Context(), c.Bool(0)) },
-	"storage.sync":      opSync,
+var storageOperations = map[string]func(*objectdb.Storage, *hostcall.Call) (any, error){
+	"storage.get": opGet,
+	"storage.put": opPut,
+	"storage.delete": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return st.Delete(c.Context(), c.String(0))
+	},
+	"storage.list": opList,
+	"storage.deleteAll": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return nil, st.DeleteAll(c.Context(), c.Bool(0))
+	},
+	"storage.exec": opExec,
+	"storage.size": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return number(st.Size(c.Context()))
+	},
+	"storage.begin": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return nil, st.Begin(c.Context(), c.Bool(0))
+	},
+	"storage.end": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return nil, st.End(c.Context(), c.Bool(0))
+	},
+	"storage.sync": opSync,
 
-	"storage.getAlarm":   func(st *Storage, _ *hostcall.Call) (any, error) { return number(st.Alarm()) },
-	"storage.setAlarm":   func(st *Storage, c *hostcall.Call) (any, error) { return nil, st.SetAlarm(int64(max(c.Int(0), 0))) },
-	"storage.beginAlarm": func(st *Storage, c *hostcall.Call) (any, error) { return st.BeginAlarm(int64(c.Int(0))) },
-	"storage.endAlarm":   func(st *Storage, c *hostcall.Call) (any, error) { return nil, st.EndAlarm(int64(c.Int(0)), c.Bool(1)) },
+	"storage.getAlarm": func(st *objectdb.Storage, _ *hostcall.Call) (any, error) {
+		return number(st.Alarm())
+	},
+	"storage.setAlarm": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return nil, st.SetAlarm(int64(max(c.Int(0), 0)))
+	},
+	"storage.beginAlarm": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return st.BeginAlarm(int64(c.Int(0)))
+	},
+	"storage.endAlarm": func(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+		return nil, st.EndAlarm(int64(c.Int(0)), c.Bool(1))
+	},
 
 	"storage.bookmark": opBookmark,
 	"storage.restore":  opRestore,
 
-	"storage.restoredAt": func(st *Storage, _ *hostcall.Call) (any, error) {
-		return number(st.term.group.Status().Settings.Restore.At, nil)
+	"storage.restoredAt": func(st *objectdb.Storage, _ *hostcall.Call) (any, error) {
+		return number(st.RestoredAt(), nil)
 	},
 }
 
-// Ops returns the host operations of the storage. They are synchronous, so no other event can run during one.
-func (st *Storage) Ops() hostcall.Ops {
-	ops := make(hostcall.Ops, len(operations))
-	for name, op := range operations {
-		ops[name] = func(c *hostcall.Call) (any, error) {
-			st.guest.call = c
-			defer func() { st.guest.call = nil }()
-			result, err := op(st, c)
-			st.guest.settle()
+// storageOps returns the host operations of an object's storage. They are synchronous, so no other event can run during one.
+func storageOps(st *objectdb.Storage) hostcall.Ops {
+	ops := make(hostcall.Ops, len(storageOperations))
+	for name, op := range storageOperations {
+		ops[name] = func(c *hostcall.Call) (result any, err error) {
+			st.OnBehalfOf(c, func() { result, err = op(st, c) })
 			if e, ok := err.(*sqlapi.Error); ok {
 				return nil, sqlError(e)
 			}
@@ -60,14 +75,9 @@ func (st *Storage) Ops() hostcall.Ops {
 }
 
 // withLease returns the context for an operation whose result may be large. Arguments count against the guest's own memory.
-func (st *Storage) withLease(c *hostcall.Call) context.Context {
-	groups := st.term.service.groups
-	if groups == nil {
-		return c.Context()
-	}
-
-	ctx, lease := groups.Buffers().Begin(c.Context(), buffers.Caller{Function: st.ref.Function})
-	c.AfterReply(lease.Release)
+func withLease(st *objectdb.Storage, c *hostcall.Call) context.Context {
+	ctx, release := st.LeaseBuffers(c.Context())
+	c.AfterReply(release)
 	return ctx
 }
 
@@ -93,7 +103,7 @@ func sqlError(e *sqlapi.Error) error {
 func number(n int64, err error) (any, error) { return float64(n), err }
 
 // opGet implements storage.get(key), which returns null for a missing key.
-func opGet(st *Storage, c *hostcall.Call) (any, error) {
+func opGet(st *objectdb.Storage, c *hostcall.Call) (any, error) {
 	value, err := st.Get(c.Context(), c.String(0))
 	if value == "" {
 		return nil, err
@@ -101,11 +111,14 @@ func opGet(st *Storage, c *hostcall.Call) (any, error) {
 	return value, err
 }
 
+// pairOverhead is the memory that an objectdb.Pair takes besides its text, in bytes.
+const pairOverhead = 64
+
 // opPut implements storage.put(lines). Each key is a line of JSON, and the next line is its value.
-func opPut(st *Storage, c *hostcall.Call) (any, error) {
-	var pairs []Pair
+func opPut(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+	var pairs []objectdb.Pair
 	for text := c.String(0); text != ""; {
-		var p Pair
+		var p objectdb.Pair
 		var quoted string
 		quoted, text, _ = strings.Cut(text, "\n")
 		if p.Value, text, _ = strings.Cut(text, "\n"); json.Unmarshal([]byte(quoted), &p.Key) != nil || p.Value == "" {
@@ -114,7 +127,7 @@ func opPut(st *Storage, c *hostcall.Call) (any, error) {
 		if text != "" || len(pairs) > 0 { // the cache must not keep all of the text alive
 			p.Value = strings.Clone(p.Value)
 		}
-		if err := c.Reserve(len(quoted) + len(p.Value) + cacheEntryOverhead); err != nil {
+		if err := c.Reserve(len(quoted) + len(p.Value) + pairOverhead); err != nil {
 			return nil, err
 		}
 		pairs = append(pairs, p)
@@ -122,14 +135,14 @@ func opPut(st *Storage, c *hostcall.Call) (any, error) {
 	return nil, st.Put(c.Context(), pairs...)
 }
 
-// opList implements storage.list(text), where text is the JSON of a Range. It returns a JSON array in which keys and values alternate.
-func opList(st *Storage, c *hostcall.Call) (any, error) {
-	var r Range
+// opList implements storage.list(text), where text is the JSON of an objectdb.Range. It returns a JSON array in which keys and values alternate.
+func opList(st *objectdb.Storage, c *hostcall.Call) (any, error) {
+	var r objectdb.Range
 	if err := json.Unmarshal(c.Bytes(0), &r); err != nil {
 		return nil, hostcall.Errorf(hostcall.CodeType, "storage.list: malformed range")
 	}
 	list := []byte{'['}
-	err := st.List(st.withLease(c), r, func(key, value []byte) {
+	err := st.List(withLease(st, c), r, func(key, value []byte) {
 		if len(list) > 1 {
 			list = append(list, ',')
 		}
@@ -140,7 +153,7 @@ func opList(st *Storage, c *hostcall.Call) (any, error) {
 
 // opExec implements storage.exec(text), where text is a line with the parameters as a JSON array, and then the SQL. It returns
 // the JSON of [columns, rows, rows read, rows written].
-func opExec(st *Storage, c *hostcall.Call) (any, error) {
+func opExec(st *objectdb.Storage, c *hostcall.Call) (any, error) {
 	params, sql, _ := strings.Cut(c.String(0), "\n")
 	script := sqlapi.Statement{SQL: sql}
 	if err := json.Unmarshal([]byte(params), &script.Params); err != nil {
@@ -149,7 +162,7 @@ func opExec(st *Storage, c *hostcall.Call) (any, error) {
 	if token, _ := sqlapi.FirstToken(sql); token == "" {
 		return nil, errors.New("SQL code did not contain a statement")
 	}
-	r, err := st.Exec(st.withLease(c), script)
+	r, err := st.Exec(withLease(st, c), script)
 	if err != nil {
 		return nil, err
 	}
@@ -162,13 +175,15 @@ func opExec(st *Storage, c *hostcall.Call) (any, error) {
 }
 
 // opSync implements storage.sync(), which returns an event. That never occurs after a failure, which ends the instance.
-func opSync(st *Storage, _ *hostcall.Call) (any, error) {
+func opSync(st *objectdb.Storage, _ *hostcall.Call) (any, error) {
 	ticket := st.WriteTicket()
 	return hostcall.Event(func() <-chan struct{} {
-		switch {
-		case !ticket.isDone():
+		select {
+		case <-ticket.Done():
+		default:
 			return ticket.Done()
-		case ticket.Ready():
+		}
+		if ticket.Ready() {
 			return nil
 		}
 		return make(chan struct{})
@@ -176,7 +191,7 @@ func opSync(st *Storage, _ *hostcall.Call) (any, error) {
 }
 
 // opBookmark implements storage.bookmark(time), where the time is in Unix milliseconds, or null for now.
-func opBookmark(st *Storage, c *hostcall.Call) (any, error) {
+func opBookmark(st *objectdb.Storage, c *hostcall.Call) (any, error) {
 	var at *pagedb.Point
 	if c.Has(0) {
 		at = &pagedb.Point{Time: time.UnixMilli(int64(c.Int(0)))}
@@ -186,7 +201,7 @@ func opBookmark(st *Storage, c *hostcall.Call) (any, error) {
 }
 
 // opRestore implements storage.restore(bookmark).
-func opRestore(st *Storage, c *hostcall.Call) (any, error) {
+func opRestore(st *objectdb.Storage, c *hostcall.Call) (any, error) {
 	target, err := pagedb.ParseBookmark(c.String(0))
 	if err != nil {
 		return nil, err
