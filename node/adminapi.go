@@ -71,6 +71,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Removals:    &adminapi.Removals{Member: member, Drain: n.drainForRemoval},
 		Restores: &adminapi.Restores{
 			Member:     member,
+			Groups:     n.groups,
 			State:      n.state,
 			Replicator: n.replicator,
 			Needs:      n.restores,
@@ -90,10 +91,10 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Changes:    n.changes,
 			Statements: n.sql,
 			Databases:  n.sqlAdmin,
-			Fallback:   n.state.Groups().Fallback,
+			Fallback:   n.groups.Fallback,
 		},
 		Startups: &adminapi.Startups{Member: member, Runtime: n.runtime},
-		State:    &adminapi.State{Member: member, State: n.state, Changes: n.changes, Reports: n.monitor.States},
+		State:    &adminapi.State{Member: member, Groups: n.groups, State: n.state, Changes: n.changes, Reports: n.monitor.States},
 		Usage:    &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
 	}
 

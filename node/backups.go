@@ -33,7 +33,7 @@ func (n *Node) backupConfig() upload.Config {
 		Journal:   n.history.Export,
 		Fallbacks: func() []backupfile.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
 		Addresses: func() backupfile.Addresses { return n.adminAPI.Backups.Addresses() },
-		Groups:    n.state.Groups(),
+		Groups:    n.groups,
 		Files:     n.replicator,
 		Room:      n.disk.Room,
 		S3:        n.cfg.S3,

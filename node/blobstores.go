@@ -13,7 +13,7 @@ type S3Service = blob.S3Config
 
 func (n *Node) initBlobs() {
 	n.blobs = blob.New(blob.Config{
-		Groups:   n.state.Groups(),
+		Groups:   n.groups,
 		Self:     n.Claims(),
 		View:     n.View,
 		Full:     n.disk.Full,

@@ -75,7 +75,7 @@ func TestEveryKindOfStoreWaitsForTheBufferBudget(t *testing.T) {
 	}
 
 	// With this size, one lease uses up the function's share.
-	budget, caller := node.StateOf(primary.Node()).Groups().Buffers(), buffers.Caller{Function: "report"}
+	budget, caller := node.GroupsOf(primary.Node()).Buffers(), buffers.Caller{Function: "report"}
 	budget.SetSize(2)
 	exhaust := func() *buffers.Lease {
 		ctx, lease := budget.Begin(t.Context(), caller)

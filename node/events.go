@@ -20,8 +20,8 @@ func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
 		Self:    n.ID(),
 		View:    n.View,
-		Watch:   n.state.WatchLed,
-		Led:     n.state.Led,
+		Watch:   n.groups.WatchLed,
+		Led:     n.groups.Led,
 		Resting: n.triggersRest,
 		State:   n.state.Do,
 		Written: n.state.Written,
@@ -68,8 +68,8 @@ func (n *Node) initCron() {
 	n.cron = cron.New(cron.Config{
 		Self:    n.ID(),
 		View:    n.View,
-		Watch:   n.state.WatchLed,
-		Led:     n.state.Led,
+		Watch:   n.groups.WatchLed,
+		Led:     n.groups.Led,
 		Resting: n.triggersRest,
 		State:   n.state.Do,
 		Rollout: n.rollouts.Of,
@@ -83,8 +83,8 @@ func (n *Node) initQueue() {
 	n.queue = queue.New(queue.Config{
 		Self:    n.ID(),
 		View:    n.View,
-		Watch:   n.state.WatchLed,
-		Led:     n.state.Led,
+		Watch:   n.groups.WatchLed,
+		Led:     n.groups.Led,
 		Resting: n.triggersRest,
 		Control: n.meshLink.Control,
 		State:   n.state,

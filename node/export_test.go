@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 )
@@ -36,6 +37,9 @@ var SingleConfig = singleConfig
 
 // StateOf returns a node's state service.
 func StateOf(n *Node) *kv.Service { return n.state }
+
+// GroupsOf returns the replica groups of a node.
+func GroupsOf(n *Node) *group.Service { return n.groups }
 
 // MonitoringHandler returns the handler of a node's admin_http address.
 func MonitoringHandler(n *Node) http.Handler { return n.healthHandler() }

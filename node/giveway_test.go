@@ -18,7 +18,7 @@ import (
 // askForRoom has one node ask another for more room than that has, as a primary does before a large write.
 func askForRoom(t *testing.T, from, to *devcluster.Member, excess int64) error {
 	t.Helper()
-	groups := node.StateOf(from.Node()).Groups()
+	groups := node.GroupsOf(from.Node())
 	room, err := groups.RoomOn(t.Context(), to.ID())
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func TestRestingCopyGivesWayOnlyIfThatAvoidsARefusal(t *testing.T) {
 
 	// Three of the nodes are voters, so the copy is on the fourth.
 	var reader *devcluster.Member
-	hasCopy := func(m *devcluster.Member) bool { return node.StateOf(m.Node()).Groups().RestingBytes() > 0 }
+	hasCopy := func(m *devcluster.Member) bool { return node.GroupsOf(m.Node()).RestingBytes() > 0 }
 	eventually(t, time.Minute, "one node has a resting copy", func() error {
 		s, err := f.Operator().State(t.Context(), "shop")
 		r := s.Primaries["shop"].Replication

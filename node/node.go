@@ -65,6 +65,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb"
@@ -108,6 +109,7 @@ type Node struct {
 	backups         *upload.Service
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
+	groups          *group.Service
 	state           *kv.Service
 	sql             *sqldb.Service
 	sqlAdmin        *sqldb.Admin
@@ -240,6 +242,7 @@ func (n *Node) Close() {
 			n.sql.Close()
 		}
 		if n.state != nil {
+			n.groups.Close()
 			n.state.Close()
 		}
 		if n.usage != nil {

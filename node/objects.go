@@ -15,7 +15,7 @@ func (n *Node) initObjects() {
 		Self:    n.Claims(),
 		View:    n.View,
 		Watch:   n.gossip.Watch,
-		Groups:  n.state.Groups(),
+		Groups:  n.groups,
 		Store:   n.objectStore,
 		Memory:  int64(n.cfg.MemoryBudget / 8),
 		Metrics: object.NewMetrics(n.metricsRegistry),
@@ -28,7 +28,7 @@ func (n *Node) initObjects() {
 		Observe: func(s edgeproxy.RequestSummary) { n.recorder.ObserveEvent(s) },
 	})
 	n.objectStore.HandleReports(workflow.Answer)
-	n.workflows = &workflow.Monitor{View: n.View, Groups: n.state.Groups(), Store: n.objectStore}
+	n.workflows = &workflow.Monitor{View: n.View, Groups: n.groups, Store: n.objectStore}
 	if n.isDrill() {
 		n.objectStore.HandleAlarms(nil)
 	}

@@ -10,7 +10,7 @@ import (
 
 // initObjectStore sets up the storage and the alarms of Durable Objects.
 func (n *Node) initObjectStore() {
-	groups := n.state.Groups()
+	groups := n.groups
 	n.objectStore = objectdb.New(objectdb.Config{
 		Pages:    n.files.Set(),
 		Write:    groups.Write,

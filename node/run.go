@@ -83,7 +83,7 @@ func (n *Node) Run(ctx context.Context) error {
 	geo := start("geo", n.geoLocator.Run)
 	traffic := start("traffic", n.traffic.Run)
 	issue := start("issuer", n.certIssuer.Run)
-	state := start("state", n.state.Run)
+	state := start("state", n.groups.Run)
 
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{

@@ -13,7 +13,7 @@ import (
 
 // initSQL sets up the services that hold the pages of databases, and run the statements of guests and operators.
 func (n *Node) initSQL() {
-	groups := n.state.Groups()
+	groups := n.groups
 	n.files = pagefile.New(pagefile.Config{
 		Groups: groups,
 		View:   n.View,

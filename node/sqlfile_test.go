@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
@@ -28,13 +28,13 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 	}
 	var primary, remote *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := kv.Primary(f.Members()[0].View(), "shop")
+		h, err := group.KeyNamed("shop").Primary(f.Members()[0].View())
 		if err != nil {
 			return err
 		}
 		primary, remote = f.Member(h.Node), f.Member(h.Standby)
-		r, err := node.StateOf(primary.Node()).Replication(t.Context(), "shop")
-		if err != nil || r.Guarantee != kv.GuaranteeMajority || r.Changing || remote == nil {
+		r, err := node.GroupsOf(primary.Node()).Replication(t.Context(), group.KeyNamed("shop"))
+		if err != nil || r.Guarantee != group.GuaranteeMajority || r.Changing || remote == nil {
 			return errors.Join(err, errors.New("the replicas are changing"))
 		}
 		return nil

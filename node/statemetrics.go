@@ -102,7 +102,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		gauge(m.budgetAmount, b.Terms.Amount.Float(), b.Budget, then)
 	}
 
-	for function, size := range n.state.Groups().WALBytes() {
+	for function, size := range n.groups.WALBytes() {
 		if size > 0 {
 			gauge(m.walBytes, float64(size), function)
 		}

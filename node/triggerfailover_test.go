@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
@@ -69,13 +69,13 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 
 	var primary, survivor *devcluster.Member
 	eventually(t, time.Minute, "the state has three voters", func() error {
-		h, err := kv.Primary(f.Members()[0].View(), "shop")
+		h, err := group.KeyNamed("shop").Primary(f.Members()[0].View())
 		if err != nil {
 			return err
 		}
 		primary, survivor = f.Member(h.Node), f.Member(h.Standby)
-		r, err := node.StateOf(primary.Node()).Replication(t.Context(), "shop")
-		if err != nil || r.Guarantee != kv.GuaranteeMajority || r.Changing || survivor == nil {
+		r, err := node.GroupsOf(primary.Node()).Replication(t.Context(), group.KeyNamed("shop"))
+		if err != nil || r.Guarantee != group.GuaranteeMajority || r.Changing || survivor == nil {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

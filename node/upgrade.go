@@ -153,9 +153,9 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case !n.handedOver.Load(), n.state.Groups().IsCall(r) && !n.state.Groups().DefersCalls(): // Release waits for open transactions, and later calls are relayed
+		case !n.handedOver.Load(), n.groups.IsCall(r) && !n.groups.DefersCalls(): // Release waits for open transactions, and later calls are relayed
 			h.ServeHTTP(w, r)
-		case n.state.Groups().IsCall(r): // with this status, the sender repeats the call until it finds the next primary
+		case n.groups.IsCall(r): // with this status, the sender repeats the call until it finds the next primary
 			http.Error(w, peercall.ErrRestarts.Error(), http.StatusMisdirectedRequest)
 		default:
 			adminapi.WriteError(w, http.StatusServiceUnavailable, peercall.ErrRestarts)
@@ -327,7 +327,7 @@ func (n *Node) releaseDataDir(inner []runningComponent) {
 	ctx, cancel := context.WithTimeout(context.Background(), pendingWriteTimeout)
 	defer cancel()
 	n.pendingWrites.Stop(ctx)
-	n.state.Release() // while gossip still runs, so that this process learns of the new primaries
+	n.groups.Release() // while gossip still runs, so that this process learns of the new primaries
 	stopComponents(inner)
 	n.gossip.Freeze()
 	n.canaries.Rest()

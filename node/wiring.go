@@ -257,6 +257,7 @@ func (n *Node) initReplicator() {
 		Rollouts:         n.rollouts,
 		Canaries:         n.canaries,
 		Secrets:          n.secrets,
+		Groups:           n.groups,
 		State:            n.state,
 		SQL:              n.sql,
 		Files:            n.files,
@@ -294,6 +295,7 @@ func (n *Node) initDeployer() {
 		Gossip:        n.gossip,
 		Store:         n.bundleStore,
 		Worker:        n.replicator,
+		Groups:        n.groups,
 		State:         n.state,
 		SQL:           n.sql,
 		SQLAdmin:      n.sqlAdmin,
@@ -433,7 +435,7 @@ func (n *Node) initGateway() error {
 		CountSplitClient:   n.replicator.CountSplitClientRequest,
 		ClassCost:          n.routeProfiles.RouteCost,
 		CallFree:           n.routeProfiles.CallFree, // the request calls no function that restricts its placement
-		Vote:               n.state.Groups().Vote,    // sent with a hop, to spare the primary a round trip to a majority
+		Vote:               n.groups.Vote,            // sent with a hop, to spare the primary a round trip to a majority
 		Wake:               n.replicator.Wake,        // starts a stopped container on any node
 		ExpectsReplica:     n.expectsReplica,
 		Hops:               meshForwarder{n.meshLink},

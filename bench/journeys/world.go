@@ -22,7 +22,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -250,7 +250,7 @@ func (w *world) awaitVoters(ctx context.Context, function string) error {
 		if err != nil {
 			return err
 		}
-		if r == nil || r.Guarantee != kv.GuaranteeMajority || r.Changing {
+		if r == nil || r.Guarantee != group.GuaranteeMajority || r.Changing {
 			changed = time.Now()
 		} else if len(w.joining) == 2 || time.Since(changed) > voterSettling { // three nodes leave no choice
 			return nil
@@ -259,7 +259,7 @@ func (w *world) awaitVoters(ctx context.Context, function string) error {
 	})
 }
 
-func (w *world) replication(ctx context.Context, function string) (*kv.Replication, error) {
+func (w *world) replication(ctx context.Context, function string) (*group.Replication, error) {
 	return w.nodeIn("fra").Client.StateReplication(ctx, function)
 }
 

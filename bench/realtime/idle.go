@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/internal/test/survive"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 )
@@ -78,7 +79,7 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 		Primaries: map[string][]*perigee.Primary{function: {&primary}},
 		Regions:   perigee.BuiltinRegions(),
 	}}
-	s := kv.New(kv.Config{
+	groups := group.New(group.Config{
 		Dir:    c.StateDir(0),
 		Self:   perigee.NodeClaims{ID: primary.Node},
 		View:   func() *perigee.View { return view },
@@ -87,19 +88,20 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 		Full:   func() error { return nil },
 		Claim:  func(context.Context, string, uint64, perigee.NodeID) error { return nil },
 	})
-	defer s.Close()
+	defer kv.New(groups, kv.Config{}).Close()
+	defer groups.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	running.Go(func() { _ = s.Run(ctx) }) // it only ends when it is canceled
+	running.Go(func() { _ = groups.Run(ctx) }) // it only ends when it is canceled
 	if err := await(ctx, func() error {
-		if g := s.Groups().ReplicaOf(view, function); g != nil && g.Status().IsLeader {
+		if g := groups.ReplicaOf(view, function); g != nil && g.Status().IsLeader {
 			return g.Barrier(ctx)
 		}
 		return errors.New("the state has no leader")
 	}); err != nil {
 		return err
 	}
-	return objectdb.SeedGroup(ctx, s.Groups().ReplicaOf(view, function), "Counter", count)
+	return objectdb.SeedGroup(ctx, groups.ReplicaOf(view, function), "Counter", count)
 }

@@ -46,7 +46,7 @@ func (b *bench) measureFlips(ctx context.Context, dir string) error {
 		}
 		s := openService(ctx, trial, primary.Node, m, primary)
 		missing, wrong := s.countLosses(ctx, m)
-		if warned := len(s.Warnings()) > 0; wrong > 0 || (missing > 0 && !warned) {
+		if warned := len(s.groups.Warnings()) > 0; wrong > 0 || (missing > 0 && !warned) {
 			silent++
 			fmt.Fprintf(os.Stderr, "offset %d: %d wrong answers, %d errors\n", offset, wrong, missing)
 		} else if warned {

@@ -10,20 +10,22 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
-// service runs package kv in this process, as the only node of a cluster with one function.
+// service runs the groups and buckets in this process, as the only node of a cluster with one function.
 type service struct {
 	*kv.Service
-	view atomic.Pointer[perigee.View]
-	stop func()
+	groups *group.Service
+	view   atomic.Pointer[perigee.View]
+	stop   func()
 }
 
 // startService opens the state in dir, or creates it.
 func startService(ctx context.Context, dir string, self perigee.NodeID, m perigee.Manifest) (*service, error) {
 	s := openService(ctx, dir, self, m)
-	if err := s.Found(ctx, m.Name); err != nil {
+	if err := s.groups.Found(ctx, m.Name); err != nil {
 		s.stop()
 		return nil, err
 	}
@@ -41,7 +43,7 @@ func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee
 		}})
 	}
 	setHomes(primaries...)
-	s.Service = kv.New(kv.Config{
+	s.groups = group.New(group.Config{
 		Dir:    dir,
 		Self:   perigee.NodeClaims{ID: self},
 		View:   s.view.Load,
@@ -53,8 +55,9 @@ func openService(ctx context.Context, dir string, self perigee.NodeID, m perigee
 			return nil
 		},
 	})
-	stopRun := runInBackground(ctx, s.Run)
-	s.stop = func() { stopRun(); s.Close() }
+	s.Service = kv.New(s.groups, kv.Config{})
+	stopRun := runInBackground(ctx, s.groups.Run)
+	s.stop = func() { stopRun(); s.groups.Close(); s.Close() }
 	return s
 }
 

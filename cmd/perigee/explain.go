@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func newExplain(t *clusterTarget) *cobra.Command {
@@ -117,11 +117,11 @@ func explainState(w io.Writer, function string, h *admin.StatePrimary) {
 }
 
 // replicaChoices explains how the nodes are chosen under each guarantee.
-var replicaChoices = map[kv.Guarantee]string{
-	kv.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
-	kv.GuaranteeStandby:  "Only two allowed nodes are available.",
-	kv.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
-	kv.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
+var replicaChoices = map[group.Guarantee]string{
+	group.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
+	group.GuaranteeStandby:  "Only two allowed nodes are available.",
+	group.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
+	group.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
 func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin.Routes) error {

@@ -11,30 +11,31 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
-	voter := func(id perigee.NodeID, current bool) kv.Replica {
-		return kv.Replica{Node: id, Voter: true, Current: current}
+	voter := func(id perigee.NodeID, current bool) group.Replica {
+		return group.Replica{Node: id, Voter: true, Current: current}
 	}
-	group := func(primary perigee.NodeID, replicas ...kv.Replica) *kv.Replication {
-		return &kv.Replication{Primary: primary, Replicas: replicas}
+	replication := func(primary perigee.NodeID, replicas ...group.Replica) *group.Replication {
+		return &group.Replication{Primary: primary, Replicas: replicas}
 	}
-	standby := kv.Replica{Node: "b", Current: true}
+	standby := group.Replica{Node: "b", Current: true}
 	for name, c := range map[string]struct {
-		replication *kv.Replication
+		replication *group.Replication
 		needed      string // the nodes that cannot be removed
 	}{
-		"healthy":             {group("a", voter("a", true), voter("b", true), voter("c", true)), ""},
-		"election":            {group("", voter("a", false), voter("b", true), voter("c", true)), "bc"},
-		"one replica down":    {group("a", voter("a", true), voter("b", true), voter("c", false)), "ab"},
-		"lost majority":       {group("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
-		"standby":             {group("a", voter("a", true), standby), "a"},
-		"standby, no primary": {group("", voter("a", false), standby), "ab"},
-		"standby is behind":   {group("a", voter("a", true), kv.Replica{Node: "b"}), "a"},
-		"fixed primary":       {&kv.Replication{Primary: "a", Chooser: "operator", Replicas: []kv.Replica{voter("a", true), standby}}, "a"},
-		"only copy":           {group("a", voter("a", true)), "a"},
+		"healthy":             {replication("a", voter("a", true), voter("b", true), voter("c", true)), ""},
+		"election":            {replication("", voter("a", false), voter("b", true), voter("c", true)), "bc"},
+		"one replica down":    {replication("a", voter("a", true), voter("b", true), voter("c", false)), "ab"},
+		"lost majority":       {replication("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
+		"standby":             {replication("a", voter("a", true), standby), "a"},
+		"standby, no primary": {replication("", voter("a", false), standby), "ab"},
+		"standby is behind":   {replication("a", voter("a", true), group.Replica{Node: "b"}), "a"},
+		"fixed primary":       {&group.Replication{Primary: "a", Chooser: "operator", Replicas: []group.Replica{voter("a", true), standby}}, "a"},
+		"only copy":           {replication("a", voter("a", true)), "a"},
 		"no running copy":     {nil, "a"},
 	} {
 		h := admin.StatePrimary{Primary: perigee.Primary{Node: "a", Standby: "b"}, Replication: c.replication}
@@ -61,10 +62,10 @@ func (list stateOverTime) RoundTrip(*http.Request) (*http.Response, error) {
 // The replicas of an empty cell are deleted as their nodes hear that it has retired. A node that has not heard yet
 // lists them as lost.
 func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
-	lost := admin.StatePrimary{Trouble: "it has lost its majority", Replication: &kv.Replication{Replicas: []kv.Replica{
+	lost := admin.StatePrimary{Trouble: "it has lost its majority", Replication: &group.Replication{Replicas: []group.Replica{
 		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
 	}}}
-	onlyStandby := admin.StatePrimary{Replication: &kv.Replication{Replicas: []kv.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
+	onlyStandby := admin.StatePrimary{Replication: &group.Replication{Replicas: []group.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
 	noCopy := admin.StatePrimary{Primary: perigee.Primary{Node: "a"}}
 	noReport := admin.StatePrimary{Primary: perigee.Primary{Node: "b"}, Trouble: "no copy is known"}
 	cell := func(h admin.StatePrimary) admin.State {
@@ -99,12 +100,12 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 }
 
 // removedShop is an admin API without functions, which still has the state of shop.
-type removedShop kv.Replication
+type removedShop group.Replication
 
 func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 	var reply any = []admin.FunctionStatus{}
 	if req.URL.Path == "/v1/state" {
-		reply = admin.State{Primaries: map[string]admin.StatePrimary{"shop": {Replication: (*kv.Replication)(&r)}}}
+		reply = admin.State{Primaries: map[string]admin.StatePrimary{"shop": {Replication: (*group.Replication)(&r)}}}
 	}
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(reply)
@@ -112,8 +113,8 @@ func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
-	primary, standby := kv.Replica{Node: "a", Voter: true, Current: true}, kv.Replica{Node: "b", Current: true}
-	for _, replicas := range [][]kv.Replica{{primary}, {primary, standby}} {
+	primary, standby := group.Replica{Node: "a", Voter: true, Current: true}, group.Replica{Node: "b", Current: true}
+	for _, replicas := range [][]group.Replica{{primary}, {primary, standby}} {
 		p := &admin.UserClient{Client: admin.NewClient(removedShop{Primary: "a", Replicas: replicas}, "b")}
 		if _, err := checkStateSurvives(t.Context(), p, "a", nil, true); err == nil || !strings.Contains(err.Error(), "perigee rm shop --data") {
 			t.Errorf("removing the primary of %d replicas: %v", len(replicas), err)
@@ -152,7 +153,7 @@ func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 }
 
 func TestRestingReadReplicaIsNotListedAsAFault(t *testing.T) {
-	got := listReadReplicas(admin.StatePrimary{ReadReplicas: []kv.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
+	got := listReadReplicas(admin.StatePrimary{ReadReplicas: []group.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
 	if !strings.Contains(got, "a (resting)") || !strings.Contains(got, "b (not current)") {
 		t.Errorf("the list is %q", got)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -66,9 +67,9 @@ type StatePrimary struct {
 	Trouble  string   `json:"trouble,omitempty"`  // why the buckets are unavailable; "" if no problem is known
 	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
 	// Replication is nil if no running node has a copy.
-	Replication *kv.Replication `json:"replication,omitempty"`
+	Replication *group.Replication `json:"replication,omitempty"`
 	// ReadReplicas serve local reads. They are not among Replication.Replicas, and add nothing to the guarantee.
-	ReadReplicas []kv.ReadReplica `json:"read_replicas,omitempty"`
+	ReadReplicas []group.ReadReplica `json:"read_replicas,omitempty"`
 	// RetiredCells are the numbers of the function's cells that were deleted because they were empty.
 	RetiredCells []uint16 `json:"retired_cells,omitempty"`
 }
@@ -96,8 +97,8 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 }
 
 // StateReplication asks the primary of a function's state how it is replicated.
-func (c *Client) StateReplication(ctx context.Context, function string) (*kv.Replication, error) {
-	r := new(kv.Replication)
+func (c *Client) StateReplication(ctx context.Context, function string) (*group.Replication, error) {
+	r := new(group.Replication)
 	if err := c.get(ctx, "/v1/state-replication/"+url.PathEscape(function), r); err != nil {
 		return nil, err
 	}

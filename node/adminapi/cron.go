@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const statePrimaryQueryTimeout = 10 * time.Second // timeout for the primary to list schedules or queues
@@ -53,7 +53,7 @@ func (api *Schedules) listSchedules(ctx context.Context, fn *perigee.Function) [
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.Cron != "" }) {
 		return nil
 	}
-	if h, err := kv.Primary(api.View(), fn.Name); err == nil && h.Node != api.ID() {
+	if h, err := group.KeyNamed(fn.Name).Primary(api.View()); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		var list []cron.Status

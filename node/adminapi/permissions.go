@@ -7,7 +7,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 var errRemoteUpgrade = &gossip.RefusedError{Rule: gossip.RuleRight, Text: "upgrade: a node is upgraded on its own machine: run this command there"}
@@ -64,8 +63,8 @@ func socketOnly(refusal error) permission {
 // checkDatabaseAccess returns an error unless the contents of a request's database may pass through this node.
 func (m *Member) checkDatabaseAccess(r *http.Request) error {
 	v, function := m.View(), r.PathValue("function")
-	if h, _ := kv.Primary(v, function); h == nil && v.Desired.Functions[function] == nil {
+	if h, _ := group.KeyNamed(function).Primary(v); h == nil && v.Desired.Functions[function] == nil {
 		return group.Errorf(http.StatusNotFound, "no such function: %.80s: `perigee ls` lists all functions", function)
 	}
-	return kv.Allows(v, function, m.Claims())
+	return group.KeyNamed(function).Allows(v, m.Claims())
 }

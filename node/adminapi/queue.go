@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/node/worker"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Queues lists queues and manages their messages.
@@ -58,7 +58,7 @@ func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list [
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}
-	if h, err := kv.Primary(api.View(), fn.Name); err == nil && h.Node != api.ID() {
+	if h, err := group.KeyNamed(fn.Name).Primary(api.View()); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
 		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
@@ -72,14 +72,14 @@ func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list [
 // triggers may still wait.
 func (api *Queues) isStatePrimaryAlive(function string) bool {
 	v := api.View()
-	h, err := kv.Primary(v, function)
+	h, err := group.KeyNamed(function).Primary(v)
 	return err == nil && v.Observed.Nodes[h.Node] != nil && v.Observed.Nodes[h.Node].State == perigee.NodeAlive
 }
 
 // checkQueuePeekAllowed responds with 403 and returns false if the request would pass message bodies through a node
 // that the function's placement rules exclude.
 func (api *Queues) checkQueuePeekAllowed(w http.ResponseWriter, r *http.Request, through perigee.NodeClaims) bool {
-	if err := kv.Allows(api.View(), r.PathValue("function"), through); err != nil && r.Method == http.MethodGet {
+	if err := group.KeyNamed(r.PathValue("function")).Allows(api.View(), through); err != nil && r.Method == http.MethodGet {
 		WriteError(w, http.StatusForbidden, err)
 		return false
 	}
@@ -98,13 +98,13 @@ func (api *Queues) serveQueue(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	h, err := kv.Primary(api.View(), function)
+	h, err := group.KeyNamed(function).Primary(api.View())
 	if err != nil {
 		WriteError(w, http.StatusServiceUnavailable, err)
 		return
 	}
 	// A send from this node waits for a failover, which a request that is proxied to the primary would not.
-	sends := r.Method == http.MethodPost && !r.URL.Query().Has("do") && kv.Allows(api.View(), function, api.Claims()) == nil
+	sends := r.Method == http.MethodPost && !r.URL.Query().Has("do") && group.KeyNamed(function).Allows(api.View(), api.Claims()) == nil
 	if h.Node == api.ID() || sends {
 		api.Queue.Manage(w, r)
 		return

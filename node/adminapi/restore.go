@@ -28,6 +28,7 @@ const restoreUploadTimeout = 24 * time.Hour
 type Restores struct {
 	*Member
 
+	Groups     *group.Service
 	State      *kv.Service
 	Replicator *worker.Replicator
 	Needs      *monitor.Restores
@@ -61,7 +62,7 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, api.ID()))
 		return
 	}
-	if err := kv.Allows(api.View(), name, api.Claims()); err != nil {
+	if err := group.KeyNamed(name).Allows(api.View(), api.Claims()); err != nil {
 		WriteError(w, http.StatusForbidden, err)
 		return
 	}
@@ -111,7 +112,7 @@ func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *per
 
 // dumpIn claims the disk space for the dump in a request's body, and returns the function that reads its next part.
 func (api *Restores) dumpIn(r *http.Request, body io.Reader) (next func() ([]byte, error), release func(), err error) {
-	claim, err := api.State.Groups().ClaimRoomFor(r)
+	claim, err := api.Groups.ClaimRoomFor(r)
 	if errors.As(err, new(group.NoRoom)) {
 		err = fmt.Errorf("the state of %s was not restored, because %w: free space there", r.PathValue("function"), err)
 	}
@@ -125,7 +126,7 @@ func (api *Restores) dumpIn(r *http.Request, body io.Reader) (next func() ([]byt
 
 // checkNoCopySurvives protects a third replica. The records name only two, so state can seem lost while a node still has it.
 func (api *Restores) checkNoCopySurvives(ctx context.Context, function string) error {
-	if !kv.Lost(api.View(), function) && !api.State.LostHere(function) {
+	if !group.KeyNamed(function).Lost(api.View()) && !api.Groups.LostHere(group.KeyNamed(function)) {
 		return nil // Service.Restore decides
 	}
 	survey := api.Reports.Survey(ctx, function)

@@ -146,7 +146,7 @@ func (api *API) routes() []adminRoute {
 		// archive. A namespace comes from all cells, and `{node}` may be `-`, unless `?cell=` selects one. `?jurisdiction=`
 		// can be repeated, and is empty for none.
 		{"GET /v1/state-export/{function}/{node}/{id}", api.functionInScope, stream(api.State.serveStateExport)},
-		// `kv.Replication`.
+		// `group.Replication`.
 		{"GET /v1/state-replication/{function}", api.functionInScope, jsonHandler(api.State.serveStateReplication)},
 		// Moves the primary. The query is `to=NODE`.
 		{"POST /v1/state-move/{function}", api.functionInScope, jsonHandler(api.State.serveStateMove)},

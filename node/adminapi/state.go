@@ -32,6 +32,7 @@ const valueUploadTimeout = 5 * time.Minute
 type State struct {
 	*Member
 
+	Groups  *group.Service
 	State   *kv.Service
 	Changes *history.Recorder
 	Reports *monitor.States
@@ -141,7 +142,7 @@ func (api *State) serveStateReplication(r *http.Request) (any, error) {
 	function := r.PathValue("function")
 	ctx, cancel := context.WithTimeout(r.Context(), peercall.AskTime)
 	defer cancel()
-	return api.State.Replication(ctx, function)
+	return api.Groups.Replication(ctx, group.KeyNamed(function))
 }
 
 // serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
@@ -170,7 +171,7 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 	if h == nil {
 		return nil, err
 	}
-	if err := api.State.Move(r.Context(), function, to); err != nil {
+	if err := api.Groups.Move(r.Context(), group.KeyNamed(function), to); err != nil {
 		return nil, err
 	}
 	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
@@ -184,8 +185,8 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 // statePrimary is like kv.Primary, but its error distinguishes an unknown function from a function without state.
 func (api *State) statePrimary(function string) (*perigee.Primary, error) {
 	v := api.View()
-	h, err := kv.Primary(v, function)
-	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !kv.AwaitsRestore(v, function) {
+	h, err := group.KeyNamed(function).Primary(v)
+	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !group.AwaitsRestore(v, function) {
 		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
 	}
 	return h, err
@@ -216,7 +217,7 @@ func (api *State) serveStateAuto(r *http.Request) (any, error) {
 	if h, err := api.statePrimary(function); h == nil {
 		return nil, err
 	}
-	if err := api.State.MoveAutomatically(r.Context(), function); err != nil {
+	if err := api.Groups.Automate(r.Context(), group.KeyNamed(function)); err != nil {
 		return nil, err
 	}
 	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateAuto, Function: function})

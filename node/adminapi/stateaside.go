@@ -9,12 +9,12 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // serveStateDiscard deletes a set-aside copy of a function's state.
 func (api *State) serveStateDiscard(r *http.Request) (any, error) {
-	return struct{}{}, api.actOnAside(r, "discard", api.State.Discard)
+	return struct{}{}, api.actOnAside(r, "discard", api.Groups.Discard)
 }
 
 // serveStateReinstate puts a set-aside copy of a function's state back into service.
@@ -24,7 +24,7 @@ func (api *State) serveStateReinstate(r *http.Request) (any, error) {
 	if before == nil {
 		return nil, err
 	}
-	if err := api.actOnAside(r, "reinstate", api.State.Reinstate); err != nil {
+	if err := api.actOnAside(r, "reinstate", api.Groups.Reinstate); err != nil {
 		return nil, err
 	}
 	api.awaitNewPrimary(r.Context(), function, before)
@@ -32,11 +32,11 @@ func (api *State) serveStateReinstate(r *http.Request) (any, error) {
 }
 
 // actOnAside runs an action on the node that has the copy named in a request.
-func (api *State) actOnAside(r *http.Request, action string, local func(ctx context.Context, function, id string) error) error {
+func (api *State) actOnAside(r *http.Request, action string, local func(ctx context.Context, key group.Key, id string) error) error {
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
 	switch {
 	case node == api.ID():
-		return local(forRevision(r), function, id)
+		return local(forRevision(r), group.KeyNamed(function), id)
 	case !diagnosis.IsNodeUp(api.View(), node):
 		return fmt.Errorf("%.80s is not a running node: see `perigee node ls`", node)
 	}
@@ -47,7 +47,7 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.
 func (api *State) awaitNewPrimary(ctx context.Context, function string, before *perigee.Primary) {
 	peercall.Await(ctx, api.Gossip, primaryRecordWait, func() bool {
-		h, _ := kv.Primary(api.View(), function)
+		h, _ := group.KeyNamed(function).Primary(api.View())
 		return h != nil && h.Number > before.Number
 	})
 }

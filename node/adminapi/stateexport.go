@@ -28,7 +28,7 @@ func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	if cell != "" && cell != "0" {
 		function += "@" + cell
 	}
-	if err := kv.Allows(api.View(), function, api.Claims()); err != nil && node != api.ID() {
+	if err := group.KeyNamed(function).Allows(api.View(), api.Claims()); err != nil && node != api.ID() {
 		WriteError(w, http.StatusForbidden, err)
 		return
 	}

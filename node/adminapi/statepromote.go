@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -46,7 +47,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 		return result, nil
 	}
 	if at == api.ID() {
-		err = api.State.Promote(ctx, function, force)
+		err = api.Groups.Promote(ctx, group.KeyNamed(function), force)
 	} else {
 		q := url.Values{}
 		if force {

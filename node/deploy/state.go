@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
@@ -22,12 +21,12 @@ func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function,
 		return nil
 	}
 
-	d.state.Groups().KeepForDeploy(ctx, fn.Name)
-	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 || kv.AwaitsRestore(v, fn.Name) {
+	d.groups.KeepForDeploy(ctx, fn.Name)
+	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 || group.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if primary == d.self {
-		return d.state.Found(ctx, fn.Name)
+		return d.groups.Found(ctx, fn.Name)
 	}
 	if _, err := peercall.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
 		return err
@@ -42,7 +41,7 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" && !startsWithDatabase(&fn.Live.Manifest) {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
 	}
-	if kv.Allows(v, fn.Name, d.selfClaims) != nil {
+	if group.KeyNamed(fn.Name).Allows(v, d.selfClaims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
@@ -55,7 +54,7 @@ func (d *Deployer) checkPlacementAllowsState(v *perigee.View, function string) e
 		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
 			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)
 	}
-	if h, _ := kv.Primary(v, function); h != nil && kv.Allows(v, function, d.selfClaims) != nil {
+	if h, _ := group.KeyNamed(function).Primary(v); h != nil && group.KeyNamed(function).Allows(v, d.selfClaims) != nil {
 		return fmt.Errorf("the data of an earlier deploy of %s is on %s: deploy with a placement that allows that node, "+
 			"then move the function with `perigee placement set %[1]s`", function, h.Node)
 	}
@@ -75,7 +74,7 @@ func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string
 	if v.Desired.Functions[fn.Name] != nil || fn.Live.Manifest.Health != "" {
 		return false
 	}
-	h, err := kv.Primary(v, fn.Name)
+	h, err := group.KeyNamed(fn.Name).Primary(v)
 	if h != nil || err == nil {
 		return false
 	}
@@ -108,7 +107,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	}
 	if manifest.HasOneInstance(fn) && manifest.IsServer(&fn.Live.Manifest) { // the probe starts the instance
 		first := placement.InstanceNode(fn, v, nil)
-		primary, _ := kv.Primary(v, fn.Name)
+		primary, _ := group.KeyNamed(fn.Name).Primary(v)
 		if slices.Contains(ids, first) || (primary != nil && primary.Node == first) {
 			ids = withFirst(ids, first)
 		}
@@ -197,7 +196,7 @@ func withNearMajorityFirst(v *perigee.View, fn *perigee.Function, ids []perigee.
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
 	alreadyLive := live != nil && live.Live.ID == fn.Live.ID
-	primary, err := kv.Primary(v, fn.Name)
+	primary, err := group.KeyNamed(fn.Name).Primary(v)
 	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || alreadyLive {
 		return ""
 	}
@@ -227,7 +226,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 	}
 	unsuitable := func(id perigee.NodeID) bool {
 		p := v.Observed.Nodes[id]
-		if p == nil || !p.Routable() || kv.Allows(v, fn.Name, p.NodeClaims) != nil {
+		if p == nil || !p.Routable() || group.KeyNamed(fn.Name).Allows(v, p.NodeClaims) != nil {
 			return true
 		}
 		_, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions)
@@ -236,7 +235,7 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
 		return ids
 	}
-	if h, _ := kv.Primary(v, fn.Name); h != nil && !unsuitable(h.Node) {
+	if h, _ := group.KeyNamed(fn.Name).Primary(v); h != nil && !unsuitable(h.Node) {
 		return []perigee.NodeID{h.Node}
 	}
 	return planned

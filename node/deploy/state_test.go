@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestFirstDeployHealthCheckIgnoresErrorsFromBucketsNotYetCreated(t *testing.T) {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
 	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}}
-	_, err := kv.Primary(v, fn.Name)
+	_, err := group.KeyNamed(fn.Name).Primary(v)
 	summary := "GET /: uncaught exception: Error: KV GET failed: 503 " + err.Error()
 	if !probeLackedState(v, fn, summary) {
 		t.Error("a new function is blamed for buckets that do not exist yet")

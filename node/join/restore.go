@@ -294,7 +294,7 @@ func (r *Restored) listPending(desired *perigee.Desired, store *bundle.Store) {
 
 		saved := r.Backup.HasState(fn.Name)
 		needsOtherNode := saved && !allowed
-		needsOtherBackup := !saved && kv.AwaitsRestore(&perigee.View{Desired: desired}, fn.Name)
+		needsOtherBackup := !saved && group.AwaitsRestore(&perigee.View{Desired: desired}, fn.Name)
 		if needsOtherNode || needsOtherBackup {
 			r.Pending = append(r.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
 		} else {

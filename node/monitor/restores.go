@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Restores finds the code and state that the cluster lacks and a backup could supply.
@@ -51,7 +50,7 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 				need.Engines = append(need.Engines, l.Digest)
 			}
 		}
-		if (need.Lost && fn.Live.Manifest.KeepsState()) || kv.AwaitsRestore(v, fn.Name) {
+		if (need.Lost && fn.Live.Manifest.KeepsState()) || group.AwaitsRestore(v, fn.Name) {
 			need.Pending = append(need.Pending, "state")
 		}
 		if !need.State && len(need.Bundles) == 0 {
@@ -109,5 +108,5 @@ func (r *Restores) BundleAvailable(v *perigee.View, rev *perigee.Revision) bool 
 			return true
 		}
 	}
-	return r.HasBundle(rev) && kv.Allows(v, rev.Manifest.Name, r.Claims()) == nil // a stored bundle may belong to another function, so check the placement too
+	return r.HasBundle(rev) && group.KeyNamed(rev.Manifest.Name).Allows(v, r.Claims()) == nil // a stored bundle may belong to another function, so check the placement too
 }

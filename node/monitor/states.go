@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/peercall"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // suspectTimeout replaces peercall.AskTime for a node that has missed its heartbeats, so that commands stay fast after a crash.
@@ -23,14 +23,14 @@ type States struct {
 	Self        perigee.NodeID
 	Gossip      *gossip.Gossip
 	Control     func(perigee.NodeID) http.RoundTripper
-	LocalReport func(function string) kv.Report
+	LocalReport func(function string) group.Report
 }
 
 // localSurvey returns a survey with only this node's report.
 func (st *States) localSurvey(v *perigee.View, function string) *diagnosis.StateSurvey {
 	return &diagnosis.StateSurvey{
 		View:    v,
-		Reports: map[perigee.NodeID]kv.Report{st.Self: st.LocalReport(function)},
+		Reports: map[perigee.NodeID]group.Report{st.Self: st.LocalReport(function)},
 		Silent:  map[perigee.NodeID]bool{},
 	}
 }
@@ -66,7 +66,7 @@ func (st *States) Survey(ctx context.Context, function string) *diagnosis.StateS
 }
 
 // Report asks one node.
-func (st *States) Report(ctx context.Context, id perigee.NodeID, function string) (report kv.Report, err error) {
+func (st *States) Report(ctx context.Context, id perigee.NodeID, function string) (report group.Report, err error) {
 	if id == st.Self {
 		return st.LocalReport(function), nil
 	}

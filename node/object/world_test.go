@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
@@ -37,7 +36,7 @@ type world struct {
 
 type testNode struct {
 	*Service
-	state *kv.Service
+	state *storagetest.Node
 }
 
 // inWorld runs a test in a cluster whose first node is the primary. configure may change it before it starts.
@@ -51,7 +50,7 @@ func inWorld(t *testing.T, ids []perigee.NodeID, configure, test func(*world)) {
 		for _, id := range ids {
 			w.start(id)
 		}
-		w.check(w.node(ids[0]).state.Found(t.Context(), m.Name))
+		w.check(w.node(ids[0]).state.Groups.Found(t.Context(), m.Name))
 		w.AwaitMajority(m.Name)
 		test(w)
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
@@ -22,6 +23,7 @@ import (
 // bindings connects guests to their secrets, their storage and the network, whichever executor runs them.
 type bindings struct {
 	view           func() *perigee.View
+	groups         *group.Service
 	state          *kv.Service
 	secrets        *Secrets
 	sql            *sqldb.Service
@@ -40,6 +42,7 @@ type bindings struct {
 func newBindings(cfg Config) *bindings {
 	return &bindings{
 		view:           cfg.Gossip.View,
+		groups:         cfg.Groups,
 		state:          cfg.State,
 		secrets:        cfg.Secrets,
 		sql:            cfg.SQL,

@@ -21,7 +21,7 @@ func (bs *bindings) objectsOf(rev *perigee.Revision) mailbox.Objects {
 	if objects == nil {
 		return nil
 	}
-	return fencedObjects{objects, bs.state.Groups(), rev}
+	return fencedObjects{objects, bs.groups, rev}
 }
 
 // Find implements mailbox.Objects.

@@ -22,7 +22,7 @@ const (
 
 // postponeIdleLoads is called at the start. The new process of an upgrade serves nothing until it has loaded all functions.
 func (r *Replicator) postponeIdleLoads() {
-	if len(r.gossip.View().Desired.Functions) >= manyFunctions && !r.state.Groups().Upgrading() {
+	if len(r.gossip.View().Desired.Functions) >= manyFunctions && !r.groups.Upgrading() {
 		r.backgroundLoads.holdIdle(true)
 		time.AfterFunc(idleLoadDelay, func() { r.backgroundLoads.holdIdle(false) })
 	}

@@ -19,7 +19,7 @@ func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.
 	}
 
 	hasRequests := r.loadOf(h.rev.ID, h).InFlight > 0 || now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load())) < admissionLag
-	return hasRequests || (m.RunsAtPrimary() && r.state.Groups().HasExcludedReplica(view, m.Name))
+	return hasRequests || (m.RunsAtPrimary() && r.groups.HasExcludedReplica(view, m.Name))
 }
 
 // IsLeaving reports whether this node still has code or state of a function whose hard rules exclude it.
@@ -30,5 +30,5 @@ func (r *Replicator) IsLeaving(view *perigee.View, function string) bool {
 			return true
 		}
 	}
-	return r.state.Groups().HasExcludedReplica(view, function)
+	return r.groups.HasExcludedReplica(view, function)
 }

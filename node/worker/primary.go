@@ -15,7 +15,7 @@ import (
 func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan placement.Plan) perigee.Warmth {
 	m := &fn.Live.Manifest
 	onlyVotes := isSingleOnV8(m) && !m.HasObjects() && !r.v8.canRun(m)
-	if m.RunsAtPrimary() && !onlyVotes && r.state.Groups().MayBecomePrimary(view, fn.Name) {
+	if m.RunsAtPrimary() && !onlyVotes && r.groups.MayBecomePrimary(view, fn.Name) {
 		return perigee.Warm
 	}
 	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, &localRevision{rev: fn.Live}) {
@@ -27,7 +27,7 @@ func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan place
 // countSingleRequest lets the primary of a single instance follow a request. ctx has the request's session.
 func (l *Local) countSingleRequest(ctx context.Context, m *perigee.Manifest) {
 	if isSingle(m) {
-		l.replicator.state.Groups().CountRequest(m.Name, group.OriginOf(ctx, m.Name))
+		l.replicator.groups.CountRequest(m.Name, group.OriginOf(ctx, m.Name))
 	}
 }
 
@@ -36,5 +36,5 @@ func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *w
 	if !isSingle(m) {
 		return func() {}
 	}
-	return l.replicator.state.Groups().TrackSocket(m.Name, group.OriginOf(ctx, m.Name), func() (all, held int64) { return c.Messages(), 0 })
+	return l.replicator.groups.TrackSocket(m.Name, group.OriginOf(ctx, m.Name), func() (all, held int64) { return c.Messages(), 0 })
 }

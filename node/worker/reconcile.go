@@ -126,8 +126,8 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	r.publishStatus()
 
 	r.initialLoadsDone = r.initialLoadsDone || idle
-	if checkDisk && r.state != nil && !r.peersMayBeLoading(view) { // copies that nobody reads must not slow down a restart
-		r.state.Groups().KeepCopies(keptCopies)
+	if checkDisk && r.groups != nil && !r.peersMayBeLoading(view) { // copies that nobody reads must not slow down a restart
+		r.groups.KeepCopies(keptCopies)
 	}
 	if checkDisk {
 		r.canaries.saveResponses() // here, so that requests do not wait for the disk

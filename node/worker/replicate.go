@@ -32,6 +32,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
@@ -52,7 +53,7 @@ type Replicator struct {
 	plans            *Plans
 	rollouts         *Rollouts
 	canaries         *Canaries
-	state            *kv.Service
+	groups           *group.Service
 	store            *bundle.Store
 	disk             *Disk
 	routes           *routeprofile.Service
@@ -153,6 +154,7 @@ type Config struct {
 	Rollouts *Rollouts
 	Canaries *Canaries
 	Secrets  *Secrets
+	Groups   *group.Service
 	State    *kv.Service
 	SQL      *sqldb.Service
 	Blobs    *blob.Service                                                       // may be nil
@@ -202,7 +204,7 @@ func NewReplicator(cfg Config) *Replicator {
 		plans:                 cfg.Plans,
 		rollouts:              cfg.Rollouts,
 		canaries:              cfg.Canaries,
-		state:                 cfg.State,
+		groups:                cfg.Groups,
 		store:                 cfg.Store,
 		disk:                  cfg.Disk,
 		controlTransport:      cfg.Control,

@@ -96,8 +96,8 @@ type serviceRouter struct {
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
 	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
-	if bs.state != nil {
-		router.buffers = bs.state.Groups().Buffers()
+	if bs.groups != nil {
+		router.buffers = bs.groups.Buffers()
 	}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))

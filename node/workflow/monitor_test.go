@@ -32,7 +32,7 @@ func newShop(t *testing.T) *shop {
 		s.monitor = &Monitor{View: s.View, Groups: groups, Store: store}
 		return store.Close
 	})
-	if err := state.Found(context.Background(), "shop"); err != nil {
+	if err := state.Groups.Found(context.Background(), "shop"); err != nil {
 		t.Fatal(err)
 	}
 	s.change("CREATE TABLE instances (id TEXT PRIMARY KEY, cursor TEXT, status TEXT, confirmed INTEGER, summary TEXT) WITHOUT ROWID")

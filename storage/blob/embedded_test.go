@@ -28,7 +28,7 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 	w.AwaitMajority(w.function)
 	var outsider perigee.NodeID // it has no replica to read from
 	for _, id := range []perigee.NodeID{"ams", "par", "mad"} {
-		if w.node(id).state.Groups().ReplicaOf(w.View(), w.function) == nil {
+		if w.node(id).state.Groups.ReplicaOf(w.View(), w.function) == nil {
 			outsider = id
 		}
 	}
@@ -62,7 +62,7 @@ func TestDownloadResumesAStreamThatIsCutOff(t *testing.T) {
 	g, data := guest{t, w, "fra"}, noise(1, 9*chunk+5)
 	g.want("PUT", "/a", data, 200, "")
 	for _, id := range []perigee.NodeID{"ams", "par", "mad"} {
-		if w.node(id).state.Groups().ReplicaOf(w.View(), w.function) == nil {
+		if w.node(id).state.Groups.ReplicaOf(w.View(), w.function) == nil {
 			g.node = id
 		}
 	}

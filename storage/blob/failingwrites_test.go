@@ -17,7 +17,7 @@ func TestFailingUploadsAreReportedButFailedConditionsAreNot(t *testing.T) {
 		w := &world{Cluster: storagetest.New(t, m, "fra"), t: t, function: m.Name}
 		w.Delay = func(_, _ perigee.NodeID) time.Duration { return 0 } // no sockets
 		w.start("fra")
-		w.must(w.node("fra").state.Found(t.Context(), m.Name))
+		w.must(w.node("fra").state.Groups.Found(t.Context(), m.Name))
 
 		g := guest{t, w, "fra"}
 		g.want("PUT", "/a", "x", 200, "")
@@ -27,7 +27,7 @@ func TestFailingUploadsAreReportedButFailedConditionsAreNot(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 
-		got := w.node("fra").state.Groups().WriteOutcomes().Failing(time.Now())
+		got := w.node("fra").state.Groups.WriteOutcomes().Failing(time.Now())
 		if len(got) != 1 || got[0].Failed != 4 || !strings.Contains(got[0].Cause, "blob.files.size") {
 			t.Errorf("%+v", got)
 		}

@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -43,7 +42,7 @@ func inRoomWorld(t *testing.T, test func(*testing.T, *roomWorld)) {
 			}
 			return next.RoundTrip(r)
 		}
-		w.Configure = func(c *kv.Config) {
+		w.Configure = func(c *group.Config) {
 			c.Room = func() int64 {
 				room, _ := w.rooms.LoadOrStore(c.Self.ID, int64(math.MaxInt64))
 				return room.(int64)
@@ -51,7 +50,7 @@ func inRoomWorld(t *testing.T, test func(*testing.T, *roomWorld)) {
 		}
 
 		w.start("fra")
-		w.must(w.node("fra").state.Found(t.Context(), m.Name))
+		w.must(w.node("fra").state.Groups.Found(t.Context(), m.Name))
 		test(t, w)
 	})
 }
@@ -70,7 +69,7 @@ func (w *roomWorld) put(key string, size int) error {
 	return err
 }
 
-func (w *roomWorld) groups(id perigee.NodeID) *group.Service { return w.node(id).state.Groups() }
+func (w *roomWorld) groups(id perigee.NodeID) *group.Service { return w.node(id).state.Groups }
 
 func (w *roomWorld) missingCopies() []group.NoRoom {
 	return w.groups("fra").Report("shop").Replica("shop").NoRoom

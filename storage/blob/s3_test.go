@@ -127,7 +127,7 @@ func TestBlobStoresWorkOnRealS3Server(t *testing.T) {
 func wantWarning(w *world, text string) {
 	w.t.Helper()
 	poll.NoError(w.t, time.Minute, "the warning "+text, func() error {
-		if all := strings.Join(w.node("fra").state.Report("").Warnings, "\n"); !strings.Contains(all, text) || (text == "" && all != "") {
+		if all := strings.Join(w.node("fra").state.Groups.Report("").Warnings, "\n"); !strings.Contains(all, text) || (text == "" && all != "") {
 			return fmt.Errorf("warnings: %s", all)
 		}
 		return nil

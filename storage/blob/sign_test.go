@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/storage/blob"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func (g guest) sign(target string) string {
@@ -82,7 +83,7 @@ func TestSignedURLSurvivesRenameAndMoveButNotRevocation(t *testing.T) {
 	w.visit("fra", "GET", old, nil, 403, "revoked")
 
 	current := g.sign("/a?sign")
-	w.must(w.node(w.primary()).state.Move(t.Context(), w.function, "ams"))
+	w.must(w.node(w.primary()).state.Groups.Move(t.Context(), group.KeyNamed(w.function), "ams"))
 	w.deploy(w.revised(func(m *perigee.Manifest) { m.Blobs = map[string]perigee.BlobStore{"photos": {StoredAs: "files"}} }))
 	w.visit("ams", "GET", current, nil, 200, "tea")
 	w.deploy(w.revised(func(m *perigee.Manifest) { m.Blobs = map[string]perigee.BlobStore{"files": {StoredAs: "other"}} }))

@@ -11,13 +11,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
 func TestShortDiskSweepsEarlyOnlyForANoticeableGain(t *testing.T) {
 	c := storagetest.New(t, perigee.Manifest{Name: "shop", Blobs: map[string]perigee.BlobStore{"files": {}}}, "fra")
-	c.Configure = func(cfg *kv.Config) {
+	c.Configure = func(cfg *group.Config) {
 		cfg.Spare = func() error { return errors.New("almost full") }
 		cfg.Room = func() int64 { return 100 << 20 }
 	}
@@ -41,14 +40,14 @@ func newShortWorld(t *testing.T, room int64) *world {
 	m := perigee.Manifest{Name: "shop", Blobs: map[string]perigee.BlobStore{"files": {}}}
 	w := &world{Cluster: storagetest.New(t, m, "fra", "ams"), t: t, function: m.Name}
 	w.Delay = func(_, _ perigee.NodeID) time.Duration { return time.Millisecond }
-	w.Configure = func(cfg *kv.Config) {
+	w.Configure = func(cfg *group.Config) {
 		cfg.Spare = func() error { return errors.New("almost full") }
 		cfg.Room = func() int64 { return room }
 	}
 
 	w.start("fra")
 	w.start("ams")
-	w.must(w.node("fra").state.Found(t.Context(), m.Name))
+	w.must(w.node("fra").state.Groups.Found(t.Context(), m.Name))
 	time.Sleep(5 * time.Second)
 	return w
 }

@@ -24,7 +24,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -43,7 +42,7 @@ type world struct {
 
 type member struct {
 	*blob.Service
-	state *kv.Service
+	state *storagetest.Node
 }
 
 const chunk = store.BlobChunkBytes
@@ -58,7 +57,7 @@ func newWorld(t *testing.T, files perigee.BlobStore, s3 map[string]blob.S3Config
 	for _, id := range nodes {
 		w.start(id)
 	}
-	w.must(w.node(nodes[0]).state.Found(t.Context(), w.function))
+	w.must(w.node(nodes[0]).state.Groups.Found(t.Context(), w.function))
 	return w
 }
 
@@ -117,7 +116,7 @@ func (w *world) primary() perigee.NodeID { return group.LatestPrimary(w.View(), 
 
 // counters returns the primary's description of the store, or nil.
 func (w *world) counters() (s *store.BlobStore) {
-	g := w.node(w.primary()).state.Groups().ReplicaOf(w.View(), w.function)
+	g := w.node(w.primary()).state.Groups.ReplicaOf(w.View(), w.function)
 	w.must(g.View(func(tx *store.Tx) error { s = tx.BlobStore("files"); return nil }))
 	return s
 }

@@ -37,6 +37,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
+	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -57,11 +58,8 @@ type Config struct {
 	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Primary) error
 	Full      func() error // returns an error while the disk is too full for new data
 
-	// Fallback returns the manifest of the previous revision while that revision still serves, or else nil. The function
-	// may be nil.
-	Fallback func(*perigee.View, *perigee.Function) *perigee.Manifest
-	// Legacy returns the reader of earlier releases' data. New calls it once.
-	Legacy func(*Service) Legacy
+	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
+	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 	// Clock dates writes, and says whether data may expire. It is optional.
 	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
@@ -127,29 +125,46 @@ type Service struct {
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
-	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	s := &Service{cfg: c, log: c.Logger}
 	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
 	s.changedFunctions.signal = make(chan struct{}, 1)
 	s.reservations.until, s.reservations.closing = map[string]time.Time{}, map[string]bool{}
 	s.cells = &CellService{groups: s, cfg: &s.cfg, log: s.log}
-	s.legacy = c.Legacy(s)
 	return s
 }
 
-// Register adds a kind of storage. It must be called before any other method.
+// Register adds a kind of storage. It must be called before Handle, Run and the first call.
 func (s *Service) Register(k *Kind) {
 	if k.Decode != nil {
 		k.FromPeer, k.FromProcess = k.decodeFor(s.ServeForwarded), k.decodeFor(s.Route)
 	}
+	if k.Legacy != nil {
+		s.legacy = k.Legacy
+	}
 	s.kinds = append(s.kinds, k)
 }
+
+// Config returns the configuration, for kinds of storage that have the same dependencies.
+func (s *Service) Config() Config { return s.cfg }
 
 // Upgrading reports whether the process that this one replaces is still running.
 func (s *Service) Upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
 
-// Fallback returns the manifest of a function's previous revision while that revision still serves, or else nil.
+// Fallback returns the manifest of the previous revision while that revision still serves, which is during a
+// rollout and after a failed one. Otherwise it returns nil.
 func (s *Service) Fallback(v *perigee.View, fn *perigee.Function) *perigee.Manifest {
-	return s.cfg.Fallback(v, fn)
+	if fn == nil || s.cfg.Rollout == nil || len(fn.Kept) == 0 {
+		return nil
+	}
+	if r := s.cfg.Rollout(v, fn); r != nil && r.Stage != placement.StageAll {
+		for _, rev := range fn.Kept {
+			if rev.ID == r.Before {
+				return &rev.Manifest
+			}
+		}
+	}
+	return nil
 }
 
 // Found creates the state of a function on this node, unless it has a primary already. If it fails, it leaves no empty

@@ -43,6 +43,9 @@ type Kind struct {
 	// Routes are further routes for other nodes, by http.ServeMux pattern. They are optional.
 	Routes map[string]PeerHandler
 
+	// Legacy reads the data of earlier releases. Exactly one kind sets it, because those releases had only buckets.
+	Legacy Legacy
+
 	// Upkeep is called on the primary after the group, its data or the View has changed, and at the time that it last
 	// returned, unless that is zero. It must not block; see Service.StartJob. It is optional.
 	Upkeep func(v *perigee.View, g *replica.Group, now time.Time) (next time.Time)

@@ -54,7 +54,7 @@ func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Statu
 		return false
 	}
 	fn := v.Desired.Functions[key.Function]
-	return fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == perigee.ReplicationAsync
+	return fn != nil && cmp.Or(s.Fallback(v, fn), &fn.Live.Manifest).Replication == perigee.ReplicationAsync
 }
 
 // memberPlanner chooses the members of a group. It is pure, and uses the distances between regions rather than measured

@@ -141,7 +141,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
 
 	// The report does not speak for the live revision while its rollout could fall back to another replication mode.
-	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
 	}
 

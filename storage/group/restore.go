@@ -44,7 +44,7 @@ func (s *Service) newHold(ctx context.Context, key Key) store.Restore {
 		running = append(running, fn.Split.Candidate)
 	}
 	var fenced []string
-	serving, fallback := fn.Live.ID, s.cfg.Fallback(v, fn)
+	serving, fallback := fn.Live.ID, s.Fallback(v, fn)
 	for _, rev := range running {
 		if &rev.Manifest == fallback {
 			serving = rev.ID
@@ -86,7 +86,7 @@ func (s *Service) OnHold(v *perigee.View, g *replica.Group) bool {
 	if fn == nil {
 		return false
 	}
-	runsAlone := OriginalID(fn.Live) == r.Revision && fn.Split == nil && s.cfg.Fallback(v, fn) == nil
+	runsAlone := OriginalID(fn.Live) == r.Revision && fn.Split == nil && s.Fallback(v, fn) == nil
 	return (r.Revision != "" && !runsAlone) || lacksCells(v, g)
 }
 

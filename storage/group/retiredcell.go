@@ -83,7 +83,7 @@ func (s *CellService) RetireAfter(key Key) (time.Duration, bool) {
 		c.Anchor = c.Leader
 	}
 	switch chosen, _ := CellAt(v, key.Function, c.Anchor, c.Jurisdiction); {
-	case !fn.Live.Manifest.PlacesObjects() && s.cfg.Fallback(v, fn) == nil && !c.Directory:
+	case !fn.Live.Manifest.PlacesObjects() && s.groups.Fallback(v, fn) == nil && !c.Directory:
 		return retireUnwantedAfter, true
 	case !fn.Live.Manifest.PlacesObjects(), chosen != key, len(availableNodes(v, Main(key.Function))) < 3:
 		return retireSurplusAfter, true

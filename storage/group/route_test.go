@@ -25,7 +25,7 @@ func viewWithPrimary(h *perigee.Primary) func() *perigee.View {
 // The new process of an upgrade knows the primary from the records before it has heard from any peer.
 func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *testing.T) {
 	view := viewWithPrimary(&perigee.Primary{Node: "ams-1", Standby: "fra-1", Number: claimNumber(nil, newGroupID(1), 2)})
-	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }, Upgrading: func() bool { return true }})
+	s := New(Config{Self: claims("fra-1"), View: view, Upgrading: func() bool { return true }})
 	defer s.Close()
 	if limit := s.retryTimeLimit(Main(function), &retryError{unreachable: true}); limit != failoverWait {
 		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
@@ -34,7 +34,7 @@ func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *tes
 
 func TestForwardedCallCountsAsTrafficEvenIfItsKindBuildsAnotherRequest(t *testing.T) {
 	view := viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)})
-	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }})
+	s := New(Config{Self: claims("fra-1"), View: view})
 	defer s.Close()
 	kind, want := &Kind{Forward: func(_, _ *http.Request) {}}, placement.StateOperation{Region: "syd", Trip: true}
 	sent := &Call{Kind: kind, Request: httptest.NewRequest(http.MethodGet, "/", nil), operation: &want}
@@ -65,7 +65,7 @@ func TestOnlyRepeatableCallIsResentAfterLostResponse(t *testing.T) {
 		})
 		s := New(Config{
 			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
-			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
+			Control:   func(perigee.NodeID) http.RoundTripper { return primary },
 			Upgrading: func() bool { return true }, // for the longest retry limit
 		})
 		t.Cleanup(s.Close)
@@ -112,7 +112,7 @@ func TestCallIsRepeatedAfterElectionEvenIfItHasWaitedLong(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		})
-		s := New(Config{Self: claims("fra-1"), View: view.Load, Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil }})
+		s := New(Config{Self: claims("fra-1"), View: view.Load, Control: func(perigee.NodeID) http.RoundTripper { return primary }})
 		defer s.Close()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://target/", strings.NewReader("data"))
 		if err != nil {
@@ -141,7 +141,7 @@ func TestCallThatWaitedForAnUpgradeSurvivesTheChangeOfConnection(t *testing.T) {
 		})
 		s := New(Config{
 			Self: claims("fra-1"), View: viewWithPrimary(&perigee.Primary{Node: "ams-1", Number: claimNumber(nil, newGroupID(1), 2)}),
-			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
+			Control: func(perigee.NodeID) http.RoundTripper { return primary },
 		})
 		defer s.Close()
 		call := &Call{Kind: &Kind{PeerPath: "/test"}, Function: function, Name: "target", Request: httptest.NewRequest(http.MethodGet, "/", nil), Repeatable: true}

@@ -29,7 +29,6 @@ func newRemoteCaller(t *testing.T, state perigee.NodeState, link roundTripFunc) 
 		Self:    claims("fra-1"),
 		View:    c.view.Load,
 		Control: func(perigee.NodeID) http.RoundTripper { return link },
-		Legacy:  func(*Service) Legacy { return nil },
 	})
 	t.Cleanup(c.Close)
 	return c

@@ -30,7 +30,7 @@ func (u upkeepState) isDue(applied uint64, now time.Time) bool {
 
 // startUpkeep lets each Kind maintain its part of a function's data. It runs on the primary.
 func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
-	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.cfg.Fallback(v, v.Desired.Functions[KeyOf(g).Function]) != nil}
+	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.Fallback(v, v.Desired.Functions[KeyOf(g).Function]) != nil}
 	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
 		if st := r.storage.Load(); st != nil {
 			st.Replicas.Replan()
@@ -69,7 +69,7 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 // needsLaterRelease reports whether this release cannot read one of the manifests that apply to a group's data.
 func (s *Service) needsLaterRelease(v *perigee.View, key Key) bool {
 	fn := v.Desired.Functions[key.Function]
-	fallback := s.cfg.Fallback(v, fn)
+	fallback := s.Fallback(v, fn)
 	return feature.TooNew(fn) || (fallback != nil && fallback.FeatureLevel > feature.Level)
 }
 

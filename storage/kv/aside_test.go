@@ -9,27 +9,28 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 		w.cutOff("fra-1", true)
 		etag := w.want("fra-1", "PUT", key, "on fra-1", 204, "").Get("Etag")
-		w.must(w.service("ams-1").Promote(ctx, function, false))
+		w.must(w.service("ams-1").groups.Promote(ctx, group.KeyNamed(function), false))
 		w.want("ams-1", "PUT", key, "on ams-1", 204, "")
 		w.cutOff("fra-1", false)
 		w.copied("fra-1", "on ams-1")
 		id := w.ownWrites("fra-1")[0].ID
 
 		w.setFull("fra-1", true)
-		if w.service("fra-1").Reinstate(ctx, function, id) == nil || w.service("fra-1").Discard(ctx, "other", id) == nil {
+		if w.service("fra-1").groups.Reinstate(ctx, group.KeyNamed(function), id) == nil || w.service("fra-1").groups.Discard(ctx, group.KeyNamed("other"), id) == nil {
 			w.t.Error("a copy was reinstated on a full disk, or discarded under another function's name")
 		}
 		w.setFull("fra-1", false)
 		w.want("fra-1", "GET", key, "", 200, "on ams-1")
-		w.must(w.service("fra-1").Reinstate(ctx, function, id))
+		w.must(w.service("fra-1").groups.Reinstate(ctx, group.KeyNamed(function), id))
 		if w.want("ams-1", "GET", key, "", 200, "on fra-1").Get("Etag") != etag {
 			w.t.Error("the ETag has changed")
 		}
@@ -38,8 +39,8 @@ func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) 
 			if aside := w.export(node, KeptAside); !strings.Contains(aside, "on ams-1") || strings.Contains(aside, "on fra-1") {
 				w.t.Errorf("%s has set aside %q", node, aside)
 			}
-			w.must(w.service(node).Discard(ctx, function, w.ownWrites(node)[0].ID))
-			if files := w.filesWith(node, "on ams-1"); files != nil || w.service(node).Report(function).SetAside != nil {
+			w.must(w.service(node).groups.Discard(ctx, group.KeyNamed(function), w.ownWrites(node)[0].ID))
+			if files := w.filesWith(node, "on ams-1"); files != nil || w.service(node).groups.Report(function).SetAside != nil {
 				w.t.Errorf("%s still has %v", node, files)
 			}
 		}
@@ -50,24 +51,24 @@ func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) 
 func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 		w.refuseClaims.Store(true)
-		if err := w.service("fra-1").Found(ctx, "other"); err == nil || must(w.service("fra-1").groups.Open()).Replicas.Group("other") != nil {
+		if err := w.service("fra-1").groups.Found(ctx, "other"); err == nil || must(w.service("fra-1").groups.Open()).Replicas.Group("other") != nil {
 			w.t.Errorf("Found = %v; want an error and no group", err)
 		}
-		w.must(w.service("fra-1").Move(ctx, function, "ams-1"))
+		w.must(w.service("fra-1").groups.Move(ctx, group.KeyNamed(function), "ams-1"))
 		w.warns("ams-1", "cannot announce")
 		w.refuseClaims.Store(false)
 		w.awaitPrimary("ams-1")
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 
 		w.refuseClaims.Store(true)
-		w.must(w.service("fra-1").Promote(ctx, function, true))
+		w.must(w.service("fra-1").groups.Promote(ctx, group.KeyNamed(function), true))
 		w.warns("fra-1", "cannot announce")
 		w.want("fra-1", "PUT", key, "two", 204, "")
 		w.refuseClaims.Store(false)
 		w.awaitPrimary("fra-1")
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 		w.want("ams-1", "GET", key, "", 200, "two")
 	})
 }
@@ -88,7 +89,7 @@ func (w *world) crashWithDamagedLog(id perigee.NodeID, value string) {
 }
 
 func TestDamagedLogOfPrimaryIsRecoveredFromPeers(t *testing.T) {
-	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
+	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		simulate(t, nodes, func(w *world) {
 			w.settled(guarantee)
 			w.want("fra-1", "PUT", key, "the second", 204, "")
@@ -96,7 +97,7 @@ func TestDamagedLogOfPrimaryIsRecoveredFromPeers(t *testing.T) {
 			w.want("fra-1", "GET", key, "", 200, "the second")
 			w.settled(guarantee)
 			w.restart("fra-1", func(string) {})
-			if repairs := w.service("fra-1").Report("").Repairs; len(repairs) != 1 || !strings.Contains(repairs[0].Damage, "write-ahead log") {
+			if repairs := w.service("fra-1").groups.Report("").Repairs; len(repairs) != 1 || !strings.Contains(repairs[0].Damage, "write-ahead log") {
 				w.t.Errorf("the repairs are %+v", repairs)
 			}
 		})
@@ -110,9 +111,9 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-				if w.settled(GuaranteeStandby); c.async {
+				if w.settled(group.GuaranteeStandby); c.async {
 					w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-					w.settled(GuaranteeAsync)
+					w.settled(group.GuaranteeAsync)
 				}
 				w.cutOff("ams-1", true)
 				time.Sleep(10 * time.Second)
@@ -130,7 +131,7 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 				if time.Sleep(30 * time.Second); !c.caughtUp {
 					w.want("ams-1", "GET", key, "", 503, "may lack some of its writes")
 					w.warns("fra-1", "may lack some of its writes")
-					w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
+					w.must(w.service("fra-1").groups.Promote(w.t.Context(), group.KeyNamed(function), true))
 				}
 				w.want("ams-1", "GET", key, "", 200, "stored once")
 			})
@@ -140,10 +141,10 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 
 func TestStandbyThatMayBeBehindDoesNotReplaceDeletedPrimary(t *testing.T) {
 	for _, async := range []bool{false, true} {
-		simulate(t, smallestClusters[GuaranteeStandby], func(w *world) {
-			if w.settled(GuaranteeStandby); async {
+		simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
+			if w.settled(group.GuaranteeStandby); async {
 				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-				w.settled(GuaranteeAsync)
+				w.settled(group.GuaranteeAsync)
 			}
 			w.cutOff("ams-1", true)
 			w.want("fra-1", "PUT", key, "stored once", 204, "")
@@ -152,7 +153,7 @@ func TestStandbyThatMayBeBehindDoesNotReplaceDeletedPrimary(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			w.want("ams-1", "GET", key, "", 503, "may lack some of its writes")
 			w.warns("fra-1", "`perigee state promote shop --at ams-1`")
-			w.must(w.service("ams-1").Promote(w.t.Context(), function, false))
+			w.must(w.service("ams-1").groups.Promote(w.t.Context(), group.KeyNamed(function), false))
 			w.want("fra-1", "GET", key, "", 200, "one")
 		})
 	}
@@ -167,20 +168,20 @@ func TestDamagedLogOfOnlyCopyIsReported(t *testing.T) {
 			w.warns("fra-1", "is damaged")
 			w.restart("fra-1", func(string) {})
 		}
-		if repairs := w.service("fra-1").Report("").Repairs; len(repairs) > 0 {
+		if repairs := w.service("fra-1").groups.Report("").Repairs; len(repairs) > 0 {
 			w.t.Errorf("the only copy is reported as repaired: %+v", repairs)
 		}
-		if s := w.service("fra-1"); !s.LostHere(function) || s.Promote(w.t.Context(), function, false) == nil {
+		if s := w.service("fra-1"); !s.groups.LostHere(group.KeyNamed(function)) || s.groups.Promote(w.t.Context(), group.KeyNamed(function), false) == nil {
 			w.t.Error("the state cannot be restored, or was salvaged without force")
 		}
-		w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
+		w.must(w.service("fra-1").groups.Promote(w.t.Context(), group.KeyNamed(function), true))
 		w.want("fra-1", "GET", key, "", 200, "one")
 	})
 }
 
 func TestNodeWithDuplicateIdentityStopsLeadingAndReplicating(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.1:7443" })
 		w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 		w.want("ams-1", "PUT", key, "two", 204, "")

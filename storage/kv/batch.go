@@ -245,7 +245,7 @@ func (s *Service) senderManifests(ctx context.Context, function string) (manifes
 	}
 	v := s.cfg.View()
 	if fn := v.Desired.Functions[function]; fn != nil {
-		if m := s.fallbackManifest(v, fn); m != nil {
+		if m := s.groups.Fallback(v, fn); m != nil {
 			manifests = append(manifests, m)
 		}
 		manifests = append(manifests, &fn.Live.Manifest)

@@ -27,7 +27,7 @@ import (
 type cellWorld struct {
 	*storagetest.Cluster
 	t       *testing.T
-	states  map[perigee.NodeID]*kv.Service
+	states  map[perigee.NodeID]*storagetest.Node
 	objects map[perigee.NodeID]*objectdb.Service
 	onSend  atomic.Pointer[func(*http.Request) error]
 }
@@ -37,7 +37,7 @@ func withCells(t *testing.T, test func(*cellWorld)) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // goroutines may still wait for timers
 		ids := []perigee.NodeID{"wdc", "syd", "fra"}
 		m := perigee.Manifest{Name: "chat", Objects: map[string]perigee.ObjectClass{"Room": {}}, ObjectPlacement: perigee.ObjectsNearUsers}
-		w := &cellWorld{Cluster: storagetest.New(t, m, ids...), t: t, states: map[perigee.NodeID]*kv.Service{}, objects: map[perigee.NodeID]*objectdb.Service{}}
+		w := &cellWorld{Cluster: storagetest.New(t, m, ids...), t: t, states: map[perigee.NodeID]*storagetest.Node{}, objects: map[perigee.NodeID]*objectdb.Service{}}
 		w.Delay = func(_, _ perigee.NodeID) time.Duration { return time.Millisecond }
 		w.intercept(func(*http.Request) error { return nil })
 		w.Send = func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
@@ -54,7 +54,7 @@ func withCells(t *testing.T, test func(*cellWorld)) {
 			})
 			w.states[id].HoldWith(w.objects[id])
 		}
-		w.must(w.states["wdc"].Found(t.Context(), "chat"))
+		w.must(w.states["wdc"].Groups.Found(t.Context(), "chat"))
 		w.AwaitMajority("chat")
 		w.addCell("syd", objectid.Anywhere)
 		test(w)
@@ -87,7 +87,7 @@ func (w *cellWorld) before(path string, f func()) {
 }
 
 func (w *cellWorld) addCell(anchor perigee.NodeID, j objectid.Jurisdiction) {
-	_, err := w.states[anchor].Groups().Cells().EnsureCell(w.t.Context(), "chat", anchor, j)
+	_, err := w.states[anchor].Groups.Cells().EnsureCell(w.t.Context(), "chat", anchor, j)
 	w.must(err)
 }
 
@@ -105,7 +105,7 @@ func (w *cellWorld) atOwner(name string, f func(context.Context, *objectdb.Servi
 		}
 		key := group.Key{Function: "chat", Cell: at.Cell}
 		node := key.LatestPrimary(w.View()).Node
-		return f(ctx, w.objects[node], w.states[node].Groups().CellReplica(w.View(), key), ref)
+		return f(ctx, w.objects[node], w.states[node].Groups.CellReplica(w.View(), key), ref)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // follower reads the changes of the bucket cart.
@@ -49,7 +50,7 @@ func (f *follower) read(at perigee.NodeID, query string) string {
 // A follower of a bucket must neither miss nor repeat a change.
 func TestChangeFeedNeitherMissesNorRepeatsWhenPrimaryMoves(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	write := func(at perigee.NodeID, method, key, trigger string) {
@@ -83,11 +84,11 @@ func TestChangeFeedNeitherMissesNorRepeatsWhenPrimaryMoves(t *testing.T) {
 
 	w.run()
 	w.until("the copy is whole", func() bool {
-		h, _ := Primary(w.View(), function)
+		h, _ := group.KeyNamed(function).Primary(w.View())
 		return h.Standby == "ams-1"
 	})
 	write("fra-1", "PUT", "c", "")
-	if err := w.node["fra-1"].Move(t.Context(), function, "ams-1"); err != nil {
+	if err := w.node["fra-1"].groups.Move(t.Context(), group.KeyNamed(function), "ams-1"); err != nil {
 		t.Fatal(err)
 	}
 	write("fra-1", "PUT", "d", "")

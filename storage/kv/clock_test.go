@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // All nodes of a test share one clock. A node seems to be ahead when time passes while its clock is not trusted, and it is
@@ -34,10 +35,10 @@ func (w *world) expectLastingPrimary(id perigee.NodeID, leads bool) {
 
 func TestNodeWithWrongClockDoesNotLead(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.judgeClock("fra-1", clustertime.Outvoted, -time.Hour)
 		w.expectLastingPrimary("fra-1", false)
-		if err := w.service("ams-1").Move(w.t.Context(), function, "fra-1"); err == nil || !strings.Contains(err.Error(), "clock of fra-1") {
+		if err := w.service("ams-1").groups.Move(w.t.Context(), group.KeyNamed(function), "fra-1"); err == nil || !strings.Contains(err.Error(), "clock of fra-1") {
 			t.Errorf("a move to the wrong clock: %v", err)
 		}
 		w.judgeClock("fra-1", clustertime.Uncompared, -time.Hour)
@@ -52,12 +53,12 @@ func TestNodeWithWrongClockDoesNotLead(t *testing.T) {
 
 func TestOperatorDecidesBetweenTwoClocks(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 		w.judgeClock("fra-1", clustertime.Disputed, time.Hour)
 		w.expectLastingPrimary("fra-1", true) // although only it has reported the difference
 		w.judgeClock("ams-1", clustertime.Disputed, -time.Hour)
 		w.expectLastingPrimary("fra-1", true)
-		w.must(w.service("fra-1").Move(w.t.Context(), function, "ams-1"))
+		w.must(w.service("fra-1").groups.Move(w.t.Context(), group.KeyNamed(function), "ams-1"))
 		w.expectLastingPrimary("ams-1", true)
 	})
 }

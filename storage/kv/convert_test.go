@@ -61,13 +61,13 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	if changes := (&follower{w, "7-4-5-" + label}).read("fra-1", ""); changes != "a -gone b" {
 		t.Errorf("changes after an old mark: %q", changes)
 	}
-	w.settled(GuaranteeMajority)
+	w.settled(group.GuaranteeMajority)
 	w.legacyGone("fra-1")
 	w.legacyGone("ams-1")
 	if aside, removed := w.export("fra-1", KeptAside), w.export("fra-1", KeptRemoved); !strings.Contains(aside, "lost a promotion") || !strings.Contains(removed, "undeclared") {
 		t.Errorf("set aside %q, removed %q", aside, removed)
 	}
-	w.service("fra-1").Close()
+	w.service("fra-1").stop()
 	if e, err := nats.Open(nats.Config{Dir: w.service("fra-1").cfg.Dir}); err == nil {
 		e.Close()
 		t.Error("an earlier release opens the directory, and would serve empty buckets")
@@ -175,10 +175,10 @@ func TestPromotingUnconvertedStandbyRequiresForce(t *testing.T) {
 	w.cutOff("fra-1", true)
 	w.runNode(w.node["ams-1"])
 	w.want("ams-1", "GET", key, "", 503, "", "Cache-Control", "max-stale")
-	if err := w.node["ams-1"].Promote(t.Context(), function, false); err == nil || !strings.Contains(err.Error(), "--force") {
+	if err := w.node["ams-1"].groups.Promote(t.Context(), group.KeyNamed(function), false); err == nil || !strings.Contains(err.Error(), "--force") {
 		t.Errorf("promote: %v", err)
 	}
-	w.must(w.node["ams-1"].Promote(t.Context(), function, true))
+	w.must(w.node["ams-1"].groups.Promote(t.Context(), group.KeyNamed(function), true))
 	w.want("ams-1", "GET", key, "", 200, "outdated")
 }
 
@@ -197,7 +197,7 @@ func TestConvertedBucketsReplicateSynchronouslyWithoutTheKey(t *testing.T) {
 	w.run()
 
 	w.until("a primary", func() bool { return len(w.View().Desired.Primaries[function]) > 0 })
-	w.settled(GuaranteeMajority)
+	w.settled(group.GuaranteeMajority)
 	w.want("ams-1", "PUT", key, "acknowledged", 204, "")
 	if !groups.ReplicaOf(w.View(), function).Status().Settings.Async {
 		t.Fatal("the database does not have the mark")

@@ -12,7 +12,7 @@ func TestOnlyUndeclaredBucketCanBeDropped(t *testing.T) {
 	cart := map[string]perigee.Bucket{"cart": {}}
 	w := newWorld(t, cart, "fra-1", "ams-1")
 	s := w.node["fra-1"]
-	w.must(s.Found(t.Context(), function))
+	w.must(s.groups.Found(t.Context(), function))
 	w.want("fra-1", "PUT", key, "one", 204, "")
 	drop := func(want string) {
 		t.Helper()

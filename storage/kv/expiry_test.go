@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -45,7 +46,7 @@ func (w *world) keysInOrder(query string) (keys []string) {
 
 func TestExpiredKeysAreHiddenAndSwept(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.ask("ams-1", "PUT", cartURL+"later", "1", "Content-Type", expiringIn(time.Hour))
@@ -68,7 +69,7 @@ func TestExpiredKeysAreHiddenAndSwept(t *testing.T) {
 }
 
 func TestTTLParameterSetsKeyExpiry(t *testing.T) {
-	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1")
+	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1")
 	expiry := func(key string) time.Duration {
 		at, ok := store.Expiry(w.want("ams-1", "GET", cartURL+key, "", 200, "").Get("Content-Type"))
 		if !ok {
@@ -98,7 +99,7 @@ func TestTTLParameterSetsKeyExpiry(t *testing.T) {
 func TestListReturnsKeysInKeyOrder(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.listByKey()

@@ -5,17 +5,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeSingle], func(w *world) {
+	simulate(t, smallestClusters[group.GuaranteeSingle], func(w *world) {
 		s := w.service("fra-1")
 		for range 4 {
 			w.want("fra-1", "PUT", key, "two", 412, "", "If-None-Match", "*")
 			time.Sleep(5 * time.Second)
 		}
-		if got := s.Groups().WriteOutcomes().Failing(time.Now()); got != nil {
+		if got := s.groups.WriteOutcomes().Failing(time.Now()); got != nil {
 			w.t.Errorf("after failed conditions: %+v", got)
 		}
 
@@ -25,7 +26,7 @@ func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
 			_ = s.Post(w.t.Context(), function, []*nats.Entry{{Key: "mail/1"}})
 			time.Sleep(5 * time.Second)
 		}
-		got := s.Groups().WriteOutcomes().Failing(time.Now())
+		got := s.groups.WriteOutcomes().Failing(time.Now())
 		if len(got) != 2 || got[0].Name != "cart" || got[1].Kind != "queues" || !strings.Contains(got[0].Cause, "no room") {
 			w.t.Errorf("with a full disk: %+v", got)
 		}

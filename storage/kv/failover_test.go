@@ -56,20 +56,20 @@ func (w *world) awaitPrimary(id perigee.NodeID) {
 
 // restart closes a node, lets change alter its directory, and starts it again.
 func (w *world) restart(id perigee.NodeID, change func(dir string)) {
-	w.service(id).Close()
+	w.service(id).stop()
 	change(w.service(id).cfg.Dir)
 	w.runNode(w.start(id))
 }
 
 func (w *world) warns(id perigee.NodeID, text string) {
 	w.t.Helper()
-	w.until("a warning with "+text, func() bool { return strings.Contains(strings.Join(w.service(id).Warnings(), "\n"), text) })
+	w.until("a warning with "+text, func() bool { return strings.Contains(strings.Join(w.service(id).groups.Warnings(), "\n"), text) })
 }
 
 // Requests from a member and from another node succeed throughout a failover, and the old primary serves nothing stale.
 func TestRequestsSucceedThroughoutFailover(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
-	if nodes := w.settled(GuaranteeMajority); slices.Contains(nodes, "mad-1") {
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	if nodes := w.settled(group.GuaranteeMajority); slices.Contains(nodes, "mad-1") {
 		t.Fatalf("the members %v are not the nearest nodes", nodes)
 	}
 	finish := w.count("ams-1", "mad-1")
@@ -88,7 +88,7 @@ func TestRequestsSucceedThroughoutFailover(t *testing.T) {
 }
 
 func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var swallowed atomic.Bool
 	swallow := func(r *http.Request) bool {
 		if r.Header.Get(group.HeaderRequestID) == "" || swallowed.Swap(true) {
@@ -108,7 +108,7 @@ func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 
 // A response that arrives just as the request is canceled may be incomplete, or report the cancellation itself.
 func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var attempts atomic.Int64
 	delay := func(r *http.Request) bool {
 		if r.Header.Get(group.HeaderRequestID) != "" && attempts.Add(1) == 1 {
@@ -126,7 +126,7 @@ func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) 
 }
 
 func TestRetriedWriteAppliesOnce(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w := newCluster(t, group.GuaranteeSingle, "fra-1")
 	w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
 		o.Nodes["ams-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("ams-1"), State: perigee.NodeAlive, Row: perigee.Row{Full: true}}
 	})
@@ -146,16 +146,16 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 
 // With two nodes, failover is manual. Writes that only the old primary has are kept as diverged data.
 func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing.T) {
-	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
 	w.cutOff("fra-1", true)
 	w.want("ams-1", "GET", key, "", 503, "is on fra-1")
 	w.want("fra-1", "PUT", cartURL+"b", "only on the old primary", 204, "")
 	w.warns("fra-1", "one node only")
-	if err := w.node["wdc-1"].Promote(t.Context(), function, true); err == nil {
+	if err := w.node["wdc-1"].groups.Promote(t.Context(), group.KeyNamed(function), true); err == nil {
 		t.Error("a forbidden node without a copy was promoted")
 	}
-	w.must(w.node["ams-1"].Promote(t.Context(), function, false))
+	w.must(w.node["ams-1"].groups.Promote(t.Context(), group.KeyNamed(function), false))
 	w.want("ams-1", "GET", key, "", 200, "acknowledged")
 	if etag := w.want("ams-1", "PUT", key, "three", 204, "").Get("Etag"); !strings.HasPrefix(etag, `"2-`) {
 		t.Errorf("ETag %s may have been issued by the old primary", etag)
@@ -169,38 +169,38 @@ func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing
 }
 
 func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
 	id := group.IDOf(w.primaryClaim())
-	w.must(w.node["par-1"].Promote(t.Context(), function, false))
+	w.must(w.node["par-1"].groups.Promote(t.Context(), group.KeyNamed(function), false))
 	if group.IDOf(w.primaryClaim()) != id {
 		t.Fatal("a working group was replaced without force")
 	}
 	w.cutOff("fra-1", true)
 	w.cutOff("ams-1", true)
 	w.warns("par-1", "perigee state promote shop --at par-1")
-	w.must(w.node["par-1"].Promote(t.Context(), function, false))
+	w.must(w.node["par-1"].groups.Promote(t.Context(), group.KeyNamed(function), false))
 	w.want("par-1", "PUT", cartURL+"b", "two", 204, "")
 	w.cutOff("fra-1", false)
 	w.cutOff("ams-1", false)
-	w.settled(GuaranteeMajority)
+	w.settled(group.GuaranteeMajority)
 	w.want("fra-1", "GET", key, "", 200, "one")
 }
 
 func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1", "mad-1", "wdc-1")
 			finish := w.count("fra-1", "ams-1", "mad-1")
 			for _, to := range []perigee.NodeID{"ams-1", "mad-1", "fra-1"} {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				w.must(w.service(w.primaryClaim().Node).Move(ctx, function, to))
+				w.must(w.service(w.primaryClaim().Node).groups.Move(ctx, group.KeyNamed(function), to))
 				cancel()
 				w.settled(guarantee)
 				w.awaitPrimary(to)
 			}
 			finish()
-			if err := w.node["fra-1"].Move(t.Context(), function, "wdc-1"); err == nil || !strings.Contains(err.Error(), "may not store this state") {
+			if err := w.node["fra-1"].groups.Move(t.Context(), group.KeyNamed(function), "wdc-1"); err == nil || !strings.Contains(err.Error(), "may not store this state") {
 				t.Errorf("move to a forbidden node: %v", err)
 			}
 		})
@@ -209,19 +209,19 @@ func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 
 // The manifest changes the guarantee of existing state in both directions.
 func TestExistingBucketsCanSwitchBetweenSyncAndAsyncReplication(t *testing.T) {
-	w := newCluster(t, GuaranteeAsync, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, group.GuaranteeAsync, "fra-1", "ams-1", "par-1")
 	finish := w.count("fra-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
-	w.settled(GuaranteeMajority)
+	w.settled(group.GuaranteeMajority)
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-	if nodes := w.settled(GuaranteeAsync); len(nodes) != 2 {
+	if nodes := w.settled(group.GuaranteeAsync); len(nodes) != 2 {
 		t.Errorf("replicas on %v", nodes)
 	}
 	finish()
 }
 
 func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
 	w.want("fra-1", "PUT", key, "written in Europe", 204, "")
 	for _, id := range []perigee.NodeID{"wdc-1", "wdc-2"} {
 		if files := w.filesWith(id, "written in Europe"); files != nil {
@@ -240,17 +240,17 @@ func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
 		}
 		w.until("the files to be deleted", func() bool { return w.filesWith(id, "written in") == nil })
 	}
-	w.settled(GuaranteeStandby)
+	w.settled(group.GuaranteeStandby)
 }
 
 func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	finish := w.count("ams-1")
 	w.cutOff("fra-1", true)
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
 	w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 	w.copied("mad-1", "one")
-	if nodes := w.settled(GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
+	if nodes := w.settled(group.GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
 		t.Errorf("replicas on %v", nodes)
 	}
 	finish()
@@ -258,16 +258,16 @@ func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
 
 // A node that stops gracefully hands its leadership on, and gets it back.
 func TestStoppingNodeHandsOverLeadership(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeStandby, GuaranteeAsync} {
+	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeStandby, group.GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
-			nodes := smallestClusters[GuaranteeMajority]
-			if guarantee == GuaranteeStandby {
+			nodes := smallestClusters[group.GuaranteeMajority]
+			if guarantee == group.GuaranteeStandby {
 				nodes = smallestClusters[guarantee]
 			}
 			w := newCluster(t, guarantee, nodes...)
 			finish := w.count(nodes[1:]...)
 			w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Draining = true })
-			w.service("fra-1").HandOn(t.Context())
+			w.service("fra-1").groups.HandOn(t.Context())
 			w.restart("fra-1", func(string) { w.want("ams-1", "PUT", key, "two", 204, "") })
 			w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Draining = false })
 			w.awaitPrimary("fra-1")
@@ -279,13 +279,13 @@ func TestStoppingNodeHandsOverLeadership(t *testing.T) {
 
 // Both processes of an upgrade serve requests, before and after the successor has opened the directory.
 func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
-	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{
-		GuaranteeSingle: {"fra-1"}, GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
+	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{
+		group.GuaranteeSingle: {"fra-1"}, group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 	} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, nodes...)
 			finish, old := w.count(nodes...), w.service("fra-1")
-			old.Release()
+			old.groups.Release()
 			next := w.start("fra-1")
 			w.mu.Lock()
 			w.node["fra-1"] = old // peers stay connected to the old process for a while
@@ -307,10 +307,10 @@ func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
 
 func TestReleasedProcessFindsTheNewPrimaryWithAFrozenView(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.awaitPrimary("fra-1")
 		w.ownViews.Store(perigee.NodeID("fra-1"), w.View())
-		w.service("fra-1").Release()
+		w.service("fra-1").groups.Release()
 		w.want("fra-1", "PUT", key, "before the next process serves", 204, "")
 	})
 }
@@ -328,7 +328,7 @@ func (w *world) flipBit(id perigee.NodeID, value string) {
 
 // A primary that starts without its files, from an old copy of them or with a flipped bit gives way to another replica.
 func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
-	for guarantee, nodes := range map[Guarantee][]perigee.NodeID{GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
+	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		for _, how := range []string{"empty", "clone", "flip"} {
 			t.Run(string(guarantee)+" "+how, func(t *testing.T) {
 				w, clone := newCluster(t, guarantee, nodes...), t.TempDir()
@@ -366,7 +366,7 @@ func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
 
 // The operator chooses between salvage and restore.
 func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w := newCluster(t, group.GuaranteeSingle, "fra-1")
 	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
 	g := w.service("fra-1").groups.ReplicaOf(w.View(), function)
 	w.until("the log to be compacted", func() bool { return g.Status().Asleep })
@@ -374,10 +374,10 @@ func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 	w.want("fra-1", "GET", cartURL+"large", "", 503, "--force")
 	w.want("fra-1", "GET", key, "", 200, "one")
 	w.warns("fra-1", "is damaged")
-	if s := w.service("fra-1"); !s.LostHere(function) || s.Promote(t.Context(), function, false) == nil {
+	if s := w.service("fra-1"); !s.groups.LostHere(group.KeyNamed(function)) || s.groups.Promote(t.Context(), group.KeyNamed(function), false) == nil {
 		t.Error("the state cannot be restored, or was salvaged without force")
 	}
-	w.must(w.service("fra-1").Promote(t.Context(), function, true))
+	w.must(w.service("fra-1").groups.Promote(t.Context(), group.KeyNamed(function), true))
 	w.want("fra-1", "GET", key, "", 200, "one")
 	w.want("fra-1", "GET", cartURL+"large", "", 404, "")
 
@@ -386,7 +386,7 @@ func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 }
 
 func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.ChangePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
 	w.warns("fra-1", "on ams-1 is out of disk space")
 	w.want("fra-1", "PUT", key, "two", 204, "")
@@ -397,7 +397,7 @@ func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 
 // Removing a function does not open its remaining state to all nodes.
 func TestBucketsOfRemovedFunctionStayInaccessibleOutsideResidency(t *testing.T) {
-	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
 		_, err := group.RequestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
@@ -415,7 +415,7 @@ func TestBucketCreatedOnBothSidesOfPartitionConvergesOnOneCopy(t *testing.T) {
 	var claims []*perigee.Primary
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Primaries, function) })
-		w.must(w.node[id].Found(t.Context(), function))
+		w.must(w.node[id].groups.Found(t.Context(), function))
 		w.want(id, "PUT", key, "from "+string(id), 204, "")
 		claims = append(claims, w.primaryClaim())
 	}

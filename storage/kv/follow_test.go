@@ -18,7 +18,7 @@ import (
 func simulateTwoContinents(t *testing.T, policy perigee.Policy, test func(*world)) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "syd-1", "syd-2", "syd-3"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Placement = &policy })
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		test(w)
 	})
 }
@@ -34,9 +34,9 @@ func (w *world) sendFromSydney(length time.Duration) (moved bool) {
 	return false
 }
 
-func (w *world) replication() Replication {
+func (w *world) replication() group.Replication {
 	w.t.Helper()
-	r, err := w.service("fra-1").Replication(w.t.Context(), function)
+	r, err := w.service("fra-1").groups.Replication(w.t.Context(), group.KeyNamed(function))
 	w.must(err)
 	return r
 }
@@ -67,7 +67,7 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 			})
 		}
 		writers.Wait()
-		if members := w.settled(GuaranteeMajority); !slices.Equal(members, []perigee.NodeID{"syd-1", "syd-2", "syd-3"}) {
+		if members := w.settled(group.GuaranteeMajority); !slices.Equal(members, []perigee.NodeID{"syd-1", "syd-2", "syd-3"}) {
 			w.t.Fatalf("the members are %v", members)
 		}
 		if _, sum, _ := w.ask("fra-1", "GET", cartURL+"counter", ""); sum != fmt.Sprint(acknowledged.Load()) {
@@ -85,7 +85,9 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 
 func TestChosenPrimaryStaysUntilItMayFollowItsTraffic(t *testing.T) {
 	for chooser, choose := range map[string]func(*world) error{
-		store.ChosenByOperator: func(w *world) error { return w.service("ams-1").Move(w.t.Context(), function, "fra-1") },
+		store.ChosenByOperator: func(w *world) error {
+			return w.service("ams-1").groups.Move(w.t.Context(), group.KeyNamed(function), "fra-1")
+		},
 		group.ChosenByEarlierRelease: func(w *world) error { // the command that those releases logged
 			return group.Propose(w.t.Context(), w.service("fra-1").groups.ReplicaOf(w.View(), function), store.Op{Kind: store.OpSetPrimary, Key: "fra-1"})
 		},
@@ -97,7 +99,7 @@ func TestChosenPrimaryStaysUntilItMayFollowItsTraffic(t *testing.T) {
 					w.t.Fatalf("moved %t: %#v", moved, r)
 				}
 
-				w.must(w.service("syd-1").MoveAutomatically(w.t.Context(), function))
+				w.must(w.service("syd-1").groups.Automate(w.t.Context(), group.KeyNamed(function)))
 				if !w.sendFromSydney(time.Minute) {
 					w.t.Error("the primary has not moved")
 				}
@@ -113,7 +115,7 @@ func TestPrimaryStaysIfARuleRemovesTheGain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateTwoContinents(t, policy, func(w *world) {
-				if w.sendFromSydney(4*time.Minute) || w.replication().Advice != "" || w.service("syd-1").Report("").Functions[function].HasCopy() {
+				if w.sendFromSydney(4*time.Minute) || w.replication().Advice != "" || w.service("syd-1").groups.Report("").Functions[function].HasCopy() {
 					w.t.Errorf("%#v", w.replication())
 				}
 			})
@@ -124,7 +126,7 @@ func TestPrimaryStaysIfARuleRemovesTheGain(t *testing.T) {
 func TestObjectsStayIfTheirVotersWouldBeAsFarAwayAsTheirClients(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "syd-1"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		groups, began := w.service("fra-1").groups, time.Now()
 		defer groups.TrackSocket(function, "syd", func() (all, held int64) { // each message is stored and echoed
 			echoes := int64(time.Since(began) / (10 * time.Second))
@@ -172,7 +174,7 @@ func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) 
 
 func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.cutOff("fra-1", true)
 		w.want("fra-2", "PUT", key, "1", 204, "")
 		w.until("the failover", func() bool { return w.primaryClaim().Node != "fra-1" })
@@ -191,9 +193,9 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 func TestReleasedProcessKnowsTheNewPrimaryOfASingleInstance(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		old := w.service("fra-1")
-		old.Release()
+		old.groups.Release()
 		if w.primaryClaim().Node == "fra-1" || old.groups.Leads(function) {
 			w.t.Errorf("the View names %s", w.primaryClaim().Node)
 		}

@@ -78,7 +78,7 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if !isRead(r) {
 		g.service.recordWrite(m.Name, bucket, r, resp)
 	}
-	if observe := g.service.cfg.Observe; observe != nil {
+	if observe := g.service.observe; observe != nil {
 		observe(!isRead(r), resp.StatusCode, time.Since(began))
 	}
 	return resp, nil

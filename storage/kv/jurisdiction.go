@@ -24,7 +24,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 	h, live := group.LatestPrimary(v, next.Name), v.Desired.Functions[next.Name]
 	_, ended := v.Desired.EndedPreviews[next.Name]
 	isEndedPreview := ended && live == nil
-	if h == nil || isEndedPreview || Lost(v, next.Name) {
+	if h == nil || isEndedPreview || group.KeyNamed(next.Name).Lost(v) {
 		return nil
 	}
 

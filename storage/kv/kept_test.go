@@ -21,7 +21,7 @@ func (w *world) declare(buckets map[string]perigee.Bucket) {
 func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
-	if err := s.Found(t.Context(), function); err != nil {
+	if err := s.groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "PUT", key, "one")
@@ -66,7 +66,7 @@ func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 func TestExportWritesOneLinePerKey(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.node["fra-1"]
-	if err := s.Found(t.Context(), function); err != nil {
+	if err := s.groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]string{"a": "text", "b": "\xff\x00", "c": ""}
@@ -101,7 +101,7 @@ func TestExportWritesOneLinePerKey(t *testing.T) {
 // TestRestoredDumpHasSameValuesAndContinuesETagSequence restores into a new cluster.
 func TestRestoredDumpHasSameValuesAndContinuesETagSequence(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "PUT", key, "one")

@@ -14,14 +14,14 @@ func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "par-1")
 	stop := w.run()
-	w.must(w.service("fra-1").Found(t.Context(), function))
-	w.settled(GuaranteeMajority)
+	w.must(w.service("fra-1").groups.Found(t.Context(), function))
+	w.settled(group.GuaranteeMajority)
 	stop()
-	leads := func(id perigee.NodeID) bool { return w.service(id).Led()[function] != 0 }
+	leads := func(id perigee.NodeID) bool { return w.service(id).groups.Led()[function] != 0 }
 	if !leads("fra-1") || leads("ams-1") || leads("par-1") {
 		t.Fatal("fra-1 is not the only node that runs the triggers")
 	}
-	ams, par := w.service("ams-1").WatchLed(t.Context()), w.service("par-1").WatchLed(t.Context())
+	ams, par := w.service("ams-1").groups.WatchLed(t.Context()), w.service("par-1").groups.WatchLed(t.Context())
 	w.cutOff("fra-1", true)
 	for !leads("ams-1") && !leads("par-1") {
 		select {
@@ -36,9 +36,9 @@ func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 }
 
 func TestTriggersRestartWhenDatabaseIsReplaced(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w := newCluster(t, group.GuaranteeSingle, "fra-1")
 	s := w.service("fra-1")
-	tracker := group.LedTracker{Led: s.Led}
+	tracker := group.LedTracker{Led: s.groups.Led}
 	runs := func() bool { return slices.Contains(tracker.Functions(w.View()), function) }
 	if !runs() {
 		t.Fatal("the primary runs no triggers")

@@ -14,7 +14,7 @@ func TestBucketSizeAppliesFromFirstWriteUntilRolloutFails(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	old := w.View().Desired.Functions[function].Live
 	old.ID = "old"
-	w.must(w.node["fra-1"].Found(t.Context(), function))
+	w.must(w.node["fra-1"].groups.Found(t.Context(), function))
 	w.run()
 	put := func(suffix string, want int) {
 		t.Helper()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func (w *world) list(url string) (keys []string, next string) {
@@ -36,7 +37,7 @@ func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 	t.Parallel()
 	const host = "cart.state.internal/"
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1")
-	w.must(w.node["fra-1"].Found(t.Context(), function))
+	w.must(w.node["fra-1"].groups.Found(t.Context(), function))
 	var all []string
 	for i := range 12 {
 		all = append(all, fmt.Sprintf("k/%02d", i))
@@ -67,13 +68,15 @@ func TestListReturnsEachKeyOnceDuringChanges(t *testing.T) {
 		check("updating all keys", prefix, func([]string) { update(all) })
 	}
 	w.run()
-	check("moving the bucket", "", func([]string) { w.must(w.node[w.primaryClaim().Node].Move(t.Context(), function, "ams-1")) })
+	check("moving the bucket", "", func([]string) {
+		w.must(w.node[w.primaryClaim().Node].groups.Move(t.Context(), group.KeyNamed(function), "ams-1"))
+	})
 }
 
 func TestRestartedStandbyDoesNotReapplyWrites(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 5}}, "fra-1", "ams-1")
-	w.must(w.node["fra-1"].Found(t.Context(), function))
+	w.must(w.node["fra-1"].groups.Found(t.Context(), function))
 	stop := w.run()
 	for _, value := range []string{"one", "two", "three"} {
 		w.ask("fra-1", "PUT", key, value)
@@ -81,11 +84,11 @@ func TestRestartedStandbyDoesNotReapplyWrites(t *testing.T) {
 	}
 	_, before, _ := w.ask("fra-1", "GET", key+"?history", "")
 	stop()
-	w.node["ams-1"].Close()
+	w.node["ams-1"].stop()
 	w.start("ams-1")
 	w.run()
 	w.ask("fra-1", "PUT", key+"2", "x") // the move has to wait for the restarted standby
-	w.must(w.node["fra-1"].Move(t.Context(), function, "ams-1"))
+	w.must(w.node["fra-1"].groups.Move(t.Context(), group.KeyNamed(function), "ams-1"))
 	if _, after, _ := w.ask("ams-1", "GET", key+"?history", ""); after != before {
 		t.Errorf("the history was %s and is %s", before, after)
 	}

@@ -107,14 +107,14 @@ func (w *world) awaitLocal(node perigee.NodeID, value string) {
 func simulateLocalReads(t *testing.T, test func(*world)) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1", "wdc-1"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "local" })
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.awaitLocal("mad-1", "one")
 		test(w)
 	})
 }
 
 func (w *world) hasReadReplica(node perigee.NodeID) bool {
-	return len(w.service(node).Report("").ReadReplicas) > 0
+	return len(w.service(node).groups.Report("").ReadReplicas) > 0
 }
 
 func TestReadsAreLinearizableUnlessTheManifestAllowsLocalOnes(t *testing.T) {
@@ -145,7 +145,7 @@ func TestLocalReadsFallBackToThePrimaryBeyondTheBound(t *testing.T) {
 		w.want("fra-1", "PUT", key, "two", 204, "")
 		time.Sleep(group.MaxStaleness + time.Millisecond)
 		w.read("mad-1").reads("two", false)
-		if r := w.service("mad-1").Report("").ReadReplicas[function]; r.Current || r.Confirmed.IsZero() {
+		if r := w.service("mad-1").groups.Report("").ReadReplicas[function]; r.Current || r.Confirmed.IsZero() {
 			w.t.Errorf("the stalled replica is reported as %+v", r)
 		}
 		w.feedsStalled.Store(false)
@@ -275,7 +275,7 @@ func TestReadReplicasObeyHardRules(t *testing.T) {
 		},
 		"revoked": func(w *world) { w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["mad-1"] = true }) },
 		"full":    func(w *world) { w.setFull("mad-1", true); time.Sleep(2 * time.Second) },
-		"stopped": func(w *world) { w.service("mad-1").Close() },
+		"stopped": func(w *world) { w.service("mad-1").stop() },
 		"removed": func(w *world) {
 			w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 		},
@@ -334,7 +334,7 @@ func TestReadReplicaFollowsAFailoverAndAMove(t *testing.T) {
 		w.awaitLocal("mad-1", "two")
 		w.cutOff("fra-1", false)
 		w.awaitPrimary("fra-1")
-		w.must(w.service("fra-1").Move(w.t.Context(), function, "mad-1"))
+		w.must(w.service("fra-1").groups.Move(w.t.Context(), group.KeyNamed(function), "mad-1"))
 		w.want("ams-1", "PUT", key, "three", 204, "")
 		w.until("the end of the read replica", func() bool { return !w.hasReadReplica("mad-1") })
 		w.awaitLocal("mad-1", "three")
@@ -348,10 +348,10 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		w.awaitLocal("fra-2", "one")
-		if members := w.settled(GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.primaryClaim().Standby != "mad-1" {
+		if members := w.settled(group.GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.primaryClaim().Standby != "mad-1" {
 			w.t.Fatalf("the members are %v, and the standby is %s", members, w.primaryClaim().Standby)
 		}
-		if r := w.service("fra-2").Report(""); len(r.Functions) > 0 || !r.ReadReplicas[function].Current {
+		if r := w.service("fra-2").groups.Report(""); len(r.Functions) > 0 || !r.ReadReplicas[function].Current {
 			w.t.Errorf("fra-2 reports copies of %v and the read replicas %+v", slices.Collect(maps.Keys(r.Functions)), r.ReadReplicas)
 		}
 
@@ -362,13 +362,13 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		w.cutOff("fra-1", true)
 		w.cutOff("mad-1", false)
 		w.ChangePeer("fra-2", func(p *perigee.Peer) { p.Draining = true }) // it takes no new replica
-		if err := w.service("fra-2").Promote(w.t.Context(), function, true); err == nil {
+		if err := w.service("fra-2").groups.Promote(w.t.Context(), group.KeyNamed(function), true); err == nil {
 			w.t.Fatal("a read replica was promoted")
 		}
-		w.must(w.service("mad-1").Promote(w.t.Context(), function, false))
+		w.must(w.service("mad-1").groups.Promote(w.t.Context(), group.KeyNamed(function), false))
 		w.read("fra-2").reads("one", false)
 		w.awaitLocal("fra-2", "one")
-		if aside := w.service("fra-2").Report("").SetAside; aside != nil {
+		if aside := w.service("fra-2").groups.Report("").SetAside; aside != nil {
 			w.t.Errorf("the read replica was set aside: %+v", aside)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -33,7 +34,7 @@ func (o *Offline) DB() *store.DB { return o.loader.db }
 
 // Stores lists the buckets, databases, blob stores and namespaces.
 func (o *Offline) Stores() (list []Kept, err error) {
-	outside := &Service{cfg: Config{View: func() *perigee.View { return &perigee.View{Desired: &perigee.Desired{}} }}}
+	outside := &Service{cfg: group.Config{View: func() *perigee.View { return &perigee.View{Desired: &perigee.Desired{}} }}}
 	err = o.DB().View(func(tx *store.Tx) error {
 		list = outside.describeTx(o.function, tx)
 		return nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Each row of the failure tables in docs/operate/replication.md has a test:
@@ -33,8 +34,8 @@ import (
 //	The only copy is damaged  TestCorruptOnlyCopyNeverServesWrongData, TestDamagedLogOfOnlyCopyIsReported, TestBackupReplacesDamagedOnlyCopy
 
 // smallestClusters lists the nodes that each guarantee needs. The first one is the primary.
-var smallestClusters = map[Guarantee][]perigee.NodeID{
-	GuaranteeSingle: {"fra-1"}, GuaranteeStandby: {"fra-1", "ams-1"}, GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
+var smallestClusters = map[group.Guarantee][]perigee.NodeID{
+	group.GuaranteeSingle: {"fra-1"}, group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 }
 
 func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int) {
@@ -43,16 +44,16 @@ func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int
 }
 
 func TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "fra-1", "wdc-1")
+	w := newCluster(t, group.GuaranteeSingle, "fra-1", "wdc-1")
 	w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.Full = true }) // it may send requests, but takes no replica
 	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
-	w.service("fra-1").HandOn(t.Context())
+	w.service("fra-1").groups.HandOn(t.Context())
 	w.restart("fra-1", func(string) { w.want("wdc-1", "GET", key, "", 503, "") })
 	w.want("wdc-1", "GET", key, "", 200, "one")
 }
 
 func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeStandby, GuaranteeMajority} {
+	for _, guarantee := range []group.Guarantee{group.GuaranteeStandby, group.GuaranteeMajority} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, smallestClusters[guarantee]...)
 			w.cutOff("ams-1", true)
@@ -66,9 +67,9 @@ func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
 }
 
 func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeMajority, GuaranteeAsync} {
+	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeAsync} {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1"}, func(w *world) {
-			if guarantee == GuaranteeAsync {
+			if guarantee == group.GuaranteeAsync {
 				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 			}
 			before := w.settled(guarantee)
@@ -87,8 +88,8 @@ func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
 }
 
 func TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeMajority], func(w *world) {
-		w.settled(GuaranteeMajority)
+	simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
+		w.settled(group.GuaranteeMajority)
 		w.cutOff("ams-1", true)
 		w.cutOff("par-1", true)
 		w.want("fra-1", "GET", key, "", 503, "majority")
@@ -100,23 +101,23 @@ func TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns(t *testing.T)
 }
 
 func TestDamageThatNoRequestReadsIsFoundAndRepaired(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeStandby], func(w *world) {
-		w.settled(GuaranteeStandby)
+	simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
+		w.settled(group.GuaranteeStandby)
 		w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 10_000)+"the damaged part"+strings.Repeat("x", 10_000), 204, "")
 		time.Sleep(30 * time.Second) // until the log is compacted and the files are closed
 		w.flipBit("ams-1", "the damaged part")
 		time.Sleep(time.Hour)
-		if repairs := w.service("ams-1").Report(function).Repairs; len(repairs) != 1 || w.filesWith("ams-1", "the damaged part") == nil {
+		if repairs := w.service("ams-1").groups.Report(function).Repairs; len(repairs) != 1 || w.filesWith("ams-1", "the damaged part") == nil {
 			w.t.Errorf("the replica was not copied again, or its repairs are %+v", repairs)
 		}
-		if time.Sleep(time.Hour); len(w.service("ams-1").Report(function).Repairs) > 0 {
+		if time.Sleep(time.Hour); len(w.service("ams-1").groups.Report(function).Repairs) > 0 {
 			w.t.Error("the warning does not end")
 		}
 	})
 }
 
 func TestBackupReplacesDamagedOnlyCopy(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeSingle], func(w *world) {
+	simulate(t, smallestClusters[group.GuaranteeSingle], func(w *world) {
 		var parts [][]byte
 		w.must(w.service("fra-1").Dump(w.t.Context(), function, func(part []byte) error { parts = append(parts, bytes.Clone(part)); return nil }))
 		w.want("fra-1", "PUT", key, "the second", 204, "")
@@ -134,7 +135,7 @@ func TestBackupReplacesDamagedOnlyCopy(t *testing.T) {
 }
 
 func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
-	for _, guarantee := range []Guarantee{GuaranteeSingle, GuaranteeStandby} {
+	for _, guarantee := range []group.Guarantee{group.GuaranteeSingle, group.GuaranteeStandby} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			old := smallestClusters[guarantee]
 			w := newCluster(t, guarantee, append(slices.Clone(old), "wdc-1")...)
@@ -151,18 +152,18 @@ func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
 }
 
 func TestPrimaryWithFullDiskHandsOverAndIsReplaced(t *testing.T) {
-	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	w.setFull("fra-1", true)
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Full = true })
 	w.awaitStatus("fra-1", "PUT", "two", 204)
 	w.copied("mad-1", "two")
-	if nodes := w.settled(GuaranteeMajority); slices.Contains(nodes, "fra-1") {
+	if nodes := w.settled(group.GuaranteeMajority); slices.Contains(nodes, "fra-1") {
 		t.Errorf("replicas on %v", nodes)
 	}
 }
 
 func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "fra-1")
+	w := newCluster(t, group.GuaranteeSingle, "fra-1")
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.7:7443" })
 	w.want("fra-1", "PUT", key, "two", 503, "192.0.2.7:7443 runs a copy of its data directory")
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "" })
@@ -171,10 +172,10 @@ func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
 
 func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 	began := time.Now().Truncate(time.Millisecond)
-	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	standby := w.service("ams-1")
 	w.copied("ams-1", "one")
-	w.until("the standby to know that it is current", func() bool { return !standby.Report(function).Functions[function].Confirmed.IsZero() })
+	w.until("the standby to know that it is current", func() bool { return !standby.groups.Report(function).Functions[function].Confirmed.IsZero() })
 	w.cutOff("fra-1", true)
 	w.want("fra-1", "PUT", key, "two", 204, "")
 	missed := time.Now()
@@ -202,7 +203,7 @@ func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 }
 
 func TestDataOfExpiredPreviewIsErased(t *testing.T) {
-	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1")
+	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1")
 	w.want("fra-1", "PUT", key, "of the preview", 204, "")
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
 		w.until("the value to be on disk", func() bool { return w.filesWith(id, "of the preview") != nil })

@@ -208,7 +208,7 @@ func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 		if _, isWorkflow := perigee.WorkflowOfClass(own.Stored); isWorkflow && own.Kind == manifest.Objects {
 			continue
 		}
-		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.cfg.NATS.Local)
+		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.natsConfig.Local)
 	}
 	return stores
 }
@@ -233,7 +233,7 @@ func (s *Service) CheckCopiedData(ctx context.Context, next *perigee.Function) e
 	}
 	v := s.cfg.View()
 	h, live := group.LatestPrimary(v, next.Name), v.Desired.Functions[next.Name]
-	if h == nil || Lost(v, next.Name) {
+	if h == nil || group.KeyNamed(next.Name).Lost(v) {
 		return nil
 	}
 	if live != nil && placement.Loosens(next.Policy(), live.Policy(), v.Desired.Regions) == "" {

@@ -13,7 +13,7 @@ func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "" })
 		primary, voter, other := w.primaryClaim().Node, w.primaryClaim().Standby, perigee.NodeID("mad-1")
-		vote := w.service(voter).Groups().Vote(w.t.Context(), function)
+		vote := w.service(voter).groups.Vote(w.t.Context(), function)
 		for _, c := range []struct {
 			name   string
 			node   perigee.NodeID

@@ -24,12 +24,12 @@ type NATS struct {
 // inNATS reports whether a bucket is in the operator's cluster.
 func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
 	b, _ := manifest.FindStored(m.State, name)
-	return b.Store == perigee.StoreNATS && !s.cfg.NATS.Local
+	return b.Store == perigee.StoreNATS && !s.natsConfig.Local
 }
 
 // NeedsPrimary reports whether a function with the manifest stores data on the nodes.
 func (s *Service) NeedsPrimary(m *perigee.Manifest) bool {
-	return m.KeepsState() || (s.cfg.NATS.Local && manifest.AnyStore(m, manifest.Store.IsOwn))
+	return m.KeepsState() || (s.natsConfig.Local && manifest.AnyStore(m, manifest.Store.IsOwn))
 }
 
 // declaredInNATS returns the declaration of the bucket that a request addresses, or nil if the bucket is on the nodes.
@@ -40,7 +40,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 			declared = new(manifest.ByStoredName(m.State)[name])
 		}
 	}
-	if declared == nil || declared.Store != perigee.StoreNATS || s.cfg.NATS.Local {
+	if declared == nil || declared.Store != perigee.StoreNATS || s.natsConfig.Local {
 		return nil
 	}
 	return declared
@@ -51,7 +51,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*n
 	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
 		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
-	if len(s.cfg.NATS.Servers) == 0 {
+	if len(s.natsConfig.Servers) == 0 {
 		return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
 	}
 	open := s.nats.Open

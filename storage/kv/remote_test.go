@@ -77,7 +77,7 @@ func (w *world) natsCluster() (servers []*server.Server, c nats.RemoteConfig) {
 		return slices.ContainsFunc(servers, func(s *server.Server) bool { return len(s.JetStreamClusterPeers()) == 3 })
 	})
 	for _, s := range w.node {
-		s.cfg.NATS.RemoteConfig, s.nats = c, nats.NewRemote(c)
+		s.natsConfig.RemoteConfig, s.nats = c, nats.NewRemote(c)
 	}
 	return servers, c
 }

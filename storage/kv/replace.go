@@ -57,7 +57,7 @@ func (s *Service) checkReplaceable(function string) error {
 	switch h := key.LatestPrimary(v); {
 	case key.Cell != 0 && !key.AwaitsRestore(v):
 		return fmt.Errorf("%s can only be replaced together with the rest of %s: use `perigee restore --function %[2]s`", key, key.Function)
-	case h == nil || Lost(v, function):
+	case h == nil || group.KeyNamed(function).Lost(v):
 	case h.Node != s.cfg.Self.ID:
 		return fmt.Errorf("the state of %s was not replaced, because its primary is %s: try again, or if that node is down, run `perigee state promote %[1]s` first", function, h.Node)
 	case group.IsLegacyPrimary(h):

@@ -53,7 +53,7 @@ func TestOnlyItsRevisionTouchesRestoredData(t *testing.T) {
 		write("", 503)
 		write("good", 204) // as its release command may
 		for _, node := range nodes {
-			if s := w.service(node); len(s.Led()) > 0 || s.groups.Leads(function) {
+			if s := w.service(node); len(s.groups.Led()) > 0 || s.groups.Leads(function) {
 				w.t.Errorf("%s runs triggers or objects", node)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 
 func TestBucketRequestsReturnExpectedStatusCodesAndValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}, "short": {TTL: perigee.Duration(100 * time.Millisecond)}}, "fra-1", "ams-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.requests(nats.MaxValue)
@@ -112,7 +112,7 @@ func (w *world) requests(largest int) {
 
 func TestConcurrentAddsAreNotLost(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "mad-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	var all sync.WaitGroup
@@ -133,7 +133,7 @@ func TestConcurrentAddsAreNotLost(t *testing.T) {
 
 func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}}, "fra-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 25 {
@@ -162,7 +162,7 @@ func TestListPagesReturnEachLiveKeyOnce(t *testing.T) {
 
 func TestKeyHistoryKeepsConfiguredNumberOfPastValues(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 2}}, "fra-1", "ams-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 5 {
@@ -187,7 +187,7 @@ func TestKeyHistoryKeepsConfiguredNumberOfPastValues(t *testing.T) {
 // TestNodeOutsideResidencyCannotAccessState also checks that a primary with a full disk refuses writes.
 func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "wdc-1")
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	w.ask("fra-1", "PUT", "cart.state.internal/a", "secret")
@@ -208,7 +208,7 @@ func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 func TestFunctionCannotWriteToInternalBucketThatTracksItsSchedules(t *testing.T) {
 	w := newWorld(t, nil, "fra-1")
 	w.View().Desired.Functions[function].Live.Manifest.On = []perigee.Trigger{{Cron: "* * * * *"}}
-	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
+	if err := w.node["fra-1"].groups.Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}
 	if status, body, _ := w.ask("fra-1", "PUT", Schedules+".state.internal/a", "x"); status != http.StatusBadRequest {

@@ -38,7 +38,7 @@ func simulateRest(t *testing.T, test func(*restingWorld)) {
 	simulate(t, nodes, func(inner *world) {
 		w := &restingWorld{world: inner}
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "local" })
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.onFeed.Store(new(func(*http.Request) { w.feeds.Add(1) }))
 		w.loseResponse.Store(new(func(r *http.Request) bool {
 			if strings.HasPrefix(r.URL.Path, "/state/confirm/") {
@@ -128,7 +128,7 @@ func TestRestingCopyAsksForNothingAndLetsItsGroupSleep(t *testing.T) {
 			w.t.Errorf("half an hour took %d confirmations and %d feeds; asleep: %t", confirmations, feeds, w.isAsleep())
 		}
 
-		if r := w.service("mad-1").Report("").ReadReplicas[function]; !r.Resting || r.Current || r.Problem != "" {
+		if r := w.service("mad-1").groups.Report("").ReadReplicas[function]; !r.Resting || r.Current || r.Problem != "" {
 			w.t.Errorf("the report is %+v", r)
 		}
 		if kept, err := w.service("mad-1").Kept(function); err != nil || len(kept) != 1 || kept[0].Role != KeptRead {
@@ -147,7 +147,7 @@ func TestRestingCopyReportsNoProblemWhileItsPrimaryIsUnreachable(t *testing.T) {
 		w.cutOff("mad-1", true)
 		w.put("a value that it misses")
 		time.Sleep(time.Minute)
-		if r := w.service("mad-1").Report("").ReadReplicas[function]; !r.Resting || r.Problem != "" {
+		if r := w.service("mad-1").groups.Report("").ReadReplicas[function]; !r.Resting || r.Problem != "" {
 			w.t.Errorf("the report is %+v", r)
 		}
 		w.cutOff("mad-1", false)
@@ -167,7 +167,7 @@ func TestRequestWakesARestingCopyBeforeItsFirstRead(t *testing.T) {
 		w.awaitRest("mad-1", "a value to copy")
 		w.service("mad-1").groups.ExpectReads(function, time.Time{})
 		time.Sleep(time.Millisecond)
-		if r := w.service("mad-1").Report("").ReadReplicas[function]; r.Resting || !r.Current {
+		if r := w.service("mad-1").groups.Report("").ReadReplicas[function]; r.Resting || !r.Current {
 			w.t.Errorf("the report is %+v", r)
 		}
 	})
@@ -305,7 +305,7 @@ func TestLargeStateIsCopiedOnlyForReadsAndThenRests(t *testing.T) {
 		w.read("mad-1").reads("a value of a large state", true)
 		w.putMebibytes(18, 17) // this would outweigh a small copy
 		time.Sleep(restTime + reviewTime)
-		if !w.service("mad-1").Report("").ReadReplicas[function].Resting {
+		if !w.service("mad-1").groups.Report("").ReadReplicas[function].Resting {
 			w.t.Error("the copy does not rest")
 		}
 	})

@@ -70,7 +70,7 @@ var restFaults = []struct {
 		for _, id := range allowedNodes {
 			c.cutOff(id, id != successor)
 		}
-		c.must(c.service(successor).Promote(c.t.Context(), function, true))
+		c.must(c.service(successor).groups.Promote(c.t.Context(), group.KeyNamed(function), true))
 		c.cutOff(c.reader, false)
 		c.cutOff(old, false)
 		c.value = kept
@@ -134,7 +134,7 @@ func (c *restChecker) run(inject func(*restChecker) func()) {
 
 func (c *restChecker) findReader() {
 	time.Sleep(reviewTime)
-	c.settled(GuaranteeMajority)
+	c.settled(group.GuaranteeMajority)
 	c.excluded = []perigee.NodeID{"wdc-1"}
 	for _, id := range allowedNodes {
 		if c.service(id).groups.ReplicaOf(c.View(), function) == nil {

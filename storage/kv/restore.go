@@ -121,7 +121,7 @@ func (s *Service) checkRestorable(function string) error {
 
 	var hasState bool
 	if key.LatestPrimary(v) != nil {
-		hasState = !Lost(v, function) && !s.LostHere(function)
+		hasState = !group.KeyNamed(function).Lost(v) && !s.groups.LostHere(group.KeyNamed(function))
 	} else {
 		hasState = s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function))
 	}

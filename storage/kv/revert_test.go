@@ -28,7 +28,7 @@ func simulate(t *testing.T, nodes []perigee.NodeID, test func(*world)) {
 		w.simulated = true
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // lets streams and timers end
 		w.join(nodes...)
-		w.must(w.service(nodes[0]).Found(t.Context(), function))
+		w.must(w.service(nodes[0]).groups.Found(t.Context(), function))
 		w.want(nodes[0], "PUT", key, "one", 204, "")
 		test(w)
 	})
@@ -65,8 +65,8 @@ func (w *world) shareRecords(id perigee.NodeID, since time.Time) {
 
 // ownWrites returns the set-aside copies on a node that make the status critical.
 func (w *world) ownWrites(id perigee.NodeID) []group.AsideCopy {
-	origin := w.service(w.primaryClaim().Node).Report(function).Functions[function].Origin
-	return slices.DeleteFunc(w.service(id).Report(function).SetAside, func(c group.AsideCopy) bool { return !c.Note.HasOwnWrites(origin) })
+	origin := w.service(w.primaryClaim().Node).groups.Report(function).Functions[function].Origin
+	return slices.DeleteFunc(w.service(id).groups.Report(function).SetAside, func(c group.AsideCopy) bool { return !c.Note.HasOwnWrites(origin) })
 }
 
 // revertTrial reverts the disk of fra-1, the first primary.
@@ -79,16 +79,16 @@ type revertTrial struct {
 	recordsDelay  time.Duration // from the reconnection until gossip arrives; if negative, gossip comes first
 }
 
-func (r revertTrial) guarantee(nodes int) Guarantee {
+func (r revertTrial) guarantee(nodes int) group.Guarantee {
 	switch {
 	case nodes == 1:
-		return GuaranteeSingle
+		return group.GuaranteeSingle
 	case r.async:
-		return GuaranteeAsync
+		return group.GuaranteeAsync
 	case nodes == 2:
-		return GuaranteeStandby
+		return group.GuaranteeStandby
 	}
-	return GuaranteeMajority
+	return group.GuaranteeMajority
 }
 
 // revertCounts are the current copy's writes that are lost, and the forks that are unreported after 30 seconds.
@@ -119,7 +119,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 		time.Sleep(time.Second)
 		if w.settled(r.guarantee(r.after)); r.moved {
 			w.awaitPrimary(old)
-			w.must(w.service(old).Move(w.t.Context(), function, nodes[len(nodes)-1]))
+			w.must(w.service(old).groups.Move(w.t.Context(), group.KeyNamed(function), nodes[len(nodes)-1]))
 			w.settled(r.guarantee(r.after))
 		}
 		for i := range writes {
@@ -203,10 +203,10 @@ func TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage(t *testing.T) {
 // The old copy cannot reach its successor, but the cluster's records name that node.
 func TestReplacedPrimaryStopsServing(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(GuaranteeStandby)
+		w.settled(group.GuaranteeStandby)
 		image := w.t.TempDir()
 		w.restart("fra-1", func(dir string) { w.must(os.CopyFS(image, os.DirFS(dir))) })
-		w.must(w.service("fra-1").Move(w.t.Context(), function, "ams-1"))
+		w.must(w.service("fra-1").groups.Move(w.t.Context(), group.KeyNamed(function), "ams-1"))
 		w.want("ams-1", "PUT", key, "two", 204, "")
 		w.cutOff("ams-1", true)
 		w.restart("fra-1", func(dir string) { w.must(os.RemoveAll(dir)); w.must(os.CopyFS(dir, os.DirFS(image))) })
@@ -214,10 +214,10 @@ func TestReplacedPrimaryStopsServing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		w.want("fra-1", "GET", key, "", 503, "", "Cache-Control", "max-stale")
 		w.want("fra-1", "PUT", key, "forked", 503, "")
-		if err := w.service("fra-1").Promote(w.t.Context(), function, false); err == nil || w.primaryClaim().Node != "ams-1" {
+		if err := w.service("fra-1").groups.Promote(w.t.Context(), group.KeyNamed(function), false); err == nil || w.primaryClaim().Node != "ams-1" {
 			w.t.Errorf("the old copy has taken over without force: %v, %+v", err, w.primaryClaim())
 		}
-		w.must(w.service("fra-1").Promote(w.t.Context(), function, true))
+		w.must(w.service("fra-1").groups.Promote(w.t.Context(), group.KeyNamed(function), true))
 		w.want("fra-1", "GET", key, "", 200, "one")
 	})
 }
@@ -225,7 +225,7 @@ func TestReplacedPrimaryStopsServing(t *testing.T) {
 func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 	for _, recordsFirst := range []bool{true, false} {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-			w.settled(GuaranteeMajority)
+			w.settled(group.GuaranteeMajority)
 			began := time.Now()
 			w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
 				o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("mad-1"), State: perigee.NodeAlive}
@@ -244,12 +244,12 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 			}
 			w.shareRecords("mad-1", began)
 			time.Sleep(30 * time.Second)
-			w.settled(GuaranteeMajority)
+			w.settled(group.GuaranteeMajority)
 			if w.want("mad-1", "GET", key, "", 200, "one"); len(w.ownWrites("mad-1")) != 1 {
 				w.t.Error("the lone node's write is not reported")
 			}
 			for _, id := range []perigee.NodeID{"fra-1", "ams-1", "par-1"} {
-				if warnings := w.service(id).Warnings(); len(warnings) > 0 {
+				if warnings := w.service(id).groups.Warnings(); len(warnings) > 0 {
 					w.t.Errorf("%s: %v", id, warnings)
 				}
 			}
@@ -258,8 +258,8 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 }
 
 func TestRevertedReplicaAndLaggingReplicaDoNotServeWithoutPrimary(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeMajority], func(w *world) {
-		w.settled(GuaranteeMajority)
+	simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
+		w.settled(group.GuaranteeMajority)
 		image := w.t.TempDir()
 		w.restart("ams-1", func(dir string) { w.must(os.CopyFS(image, os.DirFS(dir))) })
 		time.Sleep(3 * time.Second)
@@ -272,7 +272,7 @@ func TestRevertedReplicaAndLaggingReplicaDoNotServeWithoutPrimary(t *testing.T) 
 		w.want("par-1", "GET", cartURL+"b", "", 503, "")
 		w.warns("ams-1", "is from an old copy of its disk")
 		w.cutOff("fra-1", false)
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		w.want("par-1", "GET", cartURL+"b", "", 200, "acknowledged")
 	})
 }

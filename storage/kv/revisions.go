@@ -9,25 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/store"
 )
-
-// fallbackManifest returns the manifest of the previous revision while that revision still serves, which is during a
-// rollout and after a failed one. Otherwise it returns nil.
-func (s *Service) fallbackManifest(v *perigee.View, fn *perigee.Function) *perigee.Manifest {
-	if fn == nil || s.cfg.Rollout == nil || len(fn.Kept) == 0 {
-		return nil
-	}
-	if r := s.cfg.Rollout(v, fn); r != nil && r.Stage != placement.StageAll {
-		for _, rev := range fn.Kept {
-			if rev.ID == r.Before {
-				return &rev.Manifest
-			}
-		}
-	}
-	return nil
-}
 
 // manifestFor returns the manifest that governs a bucket, or nil if the function does not exist. If frozen is true,
 // the manifest is the fallback's, and an existing bucket must keep its TTL and history: lowering them deletes data, which a
@@ -37,7 +20,7 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 	if fn == nil {
 		return nil, false
 	}
-	if m := s.fallbackManifest(v, fn); m != nil {
+	if m := s.groups.Fallback(v, fn); m != nil {
 		if _, ok := s.declaredLimits(m, name); ok || s.inNATS(m, name) {
 			return m, true
 		}

@@ -20,7 +20,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 3}, "unused": {}}, "fra-1", "ams-1")
 	primary, old := w.node["fra-1"], w.View().Desired.Functions[function].Live
 	old.ID, old.Manifest.On = "old", []perigee.Trigger{{Cron: "* * * * *"}}
-	w.must(primary.Found(t.Context(), function))
+	w.must(primary.groups.Found(t.Context(), function))
 	w.run()
 	for range 3 {
 		w.ask("fra-1", "PUT", key, "x")
@@ -62,7 +62,7 @@ func TestRestoreIsAtomicAndNeverReplacesLiveState(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "wdc-1")
 	w.cutOff("ams-1", true) // it would otherwise become the standby and get a copy
-	w.must(w.node["fra-1"].Found(t.Context(), function))
+	w.must(w.node["fra-1"].groups.Found(t.Context(), function))
 	w.ask("fra-1", "PUT", key, "saved")
 	var dump [][]byte
 	w.must(w.node["fra-1"].Dump(t.Context(), function, func(part []byte) error { dump = append(dump, part); return nil }))
@@ -87,7 +87,7 @@ func TestRestoreIsAtomicAndNeverReplacesLiveState(t *testing.T) {
 		t.Fatalf("an interrupted restore returned %v or left buckets behind", err)
 	}
 	w.must(restore("ams-1", io.EOF))
-	w.node["ams-1"].Close()
+	w.node["ams-1"].stop()
 	w.start("ams-1")
 	if _, got, _ := w.ask("ams-1", "GET", key, ""); got != "saved" {
 		t.Errorf("read %q", got)

@@ -20,7 +20,7 @@ func TestOtherFunctionUsesABucketOnlyWhileItsOwnerConsents(t *testing.T) {
 	}, "fra", "ams", "iad")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.On = []perigee.Trigger{{Queue: "jobs"}} })
 	w.run()
-	w.must(w.node["fra"].Found(t.Context(), function))
+	w.must(w.node["fra"].groups.Found(t.Context(), function))
 	page := &perigee.Manifest{Name: "page", Reads: "local", State: map[string]perigee.Bucket{
 		"basket":  {ID: "1", Function: function},
 		"totals":  {Function: function},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 var (
@@ -16,9 +17,9 @@ var (
 )
 
 func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
-	nodes := smallestClusters[GuaranteeMajority]
+	nodes := smallestClusters[group.GuaranteeMajority]
 	simulate(t, nodes, func(w *world) {
-		w.settled(GuaranteeMajority)
+		w.settled(group.GuaranteeMajority)
 		for _, step := range []struct {
 			name    string
 			disks   [3]machine.DiskSpeed
@@ -47,18 +48,18 @@ func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
 }
 
 func TestOperatorCanMovePrimaryBackOnceItsDiskHasRecovered(t *testing.T) {
-	simulate(t, smallestClusters[GuaranteeStandby], func(w *world) {
-		w.settled(GuaranteeStandby)
+	simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
+		w.settled(group.GuaranteeStandby)
 		w.disks.Store(perigee.NodeID("ams-1"), soundDisk)
 		w.disks.Store(perigee.NodeID("fra-1"), slowDisk)
 		time.Sleep(40 * time.Second)
-		if err := w.service("ams-1").Move(w.t.Context(), function, "fra-1"); err == nil || !strings.Contains(err.Error(), "much slower") {
+		if err := w.service("ams-1").groups.Move(w.t.Context(), group.KeyNamed(function), "fra-1"); err == nil || !strings.Contains(err.Error(), "much slower") {
 			w.t.Errorf("a move to a slow disk: %v", err)
 		}
 
 		w.disks.Store(perigee.NodeID("fra-1"), recoveredDisk)
 		time.Sleep(time.Second)
-		w.must(w.service("ams-1").Move(w.t.Context(), function, "fra-1"))
+		w.must(w.service("ams-1").groups.Move(w.t.Context(), group.KeyNamed(function), "fra-1"))
 		time.Sleep(40 * time.Second)
 		if primary := w.primaryClaim().Node; primary != "fra-1" {
 			w.t.Errorf("the primary is %s", primary)

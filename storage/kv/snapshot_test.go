@@ -95,7 +95,7 @@ func reader(parts [][]byte) func() ([]byte, error) {
 func TestBackupLeavesOutNoKindOfData(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, "fra-1", "ams-1")
-	w.must(w.service("fra-1").Found(t.Context(), function))
+	w.must(w.service("fra-1").groups.Found(t.Context(), function))
 	w.fillAllKinds()
 	var current, stale [][]byte
 	w.must(w.service("ams-1").Dump(t.Context(), function, func(part []byte) error { current = append(current, part); return nil }))
@@ -105,7 +105,7 @@ func TestBackupLeavesOutNoKindOfData(t *testing.T) {
 		t.Errorf("want several parts of a snapshot, got %d", len(current))
 	}
 	number := w.service("fra-1").groups.ReplicaOf(w.View(), function).Status().Settings.Number
-	w.service("fra-1").Close()
+	w.service("fra-1").stop()
 	want := tablesIn(t, w.service("fra-1").cfg.Dir)
 	for name, rows := range want {
 		if len(rows) == 0 {
@@ -131,7 +131,7 @@ func TestBackupLeavesOutNoKindOfData(t *testing.T) {
 	if restored := online.groups.ReplicaOf(again.View(), function).Status().Settings.Number; restored <= number {
 		t.Errorf("the restored state reuses the number %d for its ETags and bookmarks", restored)
 	}
-	online.Close()
+	online.stop()
 	for _, dir := range []string{offline, online.cfg.Dir} {
 		got := tablesIn(t, dir)
 		for name := range maps.Keys(want) {
@@ -146,7 +146,7 @@ func TestSetAsideDatabasesAndBlobsAreListedExportedAndReinstated(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1")
 	s := w.service("fra-1")
-	w.must(s.Found(t.Context(), function))
+	w.must(s.groups.Found(t.Context(), function))
 	w.fillAllKinds()
 	st := must(s.groups.AwaitStorage(t.Context()))
 	w.must(s.createGroupFromDump(t.Context(), st, function, must(st.Replicas.Stage()))) // sets the data aside
@@ -173,7 +173,7 @@ func TestSetAsideDatabasesAndBlobsAreListedExportedAndReinstated(t *testing.T) {
 		}
 		return copyID
 	}
-	w.must(s.Reinstate(t.Context(), function, check(KeptAside)))
+	w.must(s.groups.Reinstate(t.Context(), group.KeyNamed(function), check(KeptAside)))
 	w.until("a primary", func() bool { return s.groups.ReplicaOf(w.View(), function).Reads() })
 	check(KeptPrimary)
 }
@@ -182,9 +182,9 @@ func TestSalvageNamesWhatItHasLost(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, nil, "fra-1")
 	s := w.service("fra-1")
-	w.must(s.Found(t.Context(), function))
+	w.must(s.groups.Found(t.Context(), function))
 	w.fillAllKinds()
-	s.Close()
+	s.stop()
 	path := must(filepath.Glob(filepath.Join(s.cfg.Dir, "*", function+"*", "state.db")))[0]
 	db := store.Open(filepath.Dir(path))
 	w.must(db.Update(store.Sync, func(tx *store.Tx) error { tx.DeleteLog(0, 1<<62); return nil })) // it has the same bytes

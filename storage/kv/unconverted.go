@@ -23,9 +23,9 @@ type unconvertedData interface {
 	ReadableBuckets(function string) []*nats.Bucket
 }
 
-// newLegacyReader implements group.Config.Legacy.
-func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
-	s.unconverted = legacy.New(legacy.Config{
+// newLegacyReader returns the group.Kind.Legacy of buckets.
+func (s *Service) newLegacyReader() unconvertedData {
+	return legacy.New(legacy.Config{
 		Dir:       s.cfg.Dir,
 		Self:      s.cfg.Self,
 		View:      s.cfg.View,
@@ -37,8 +37,7 @@ func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
 		Read: func(b *nats.Bucket, r *http.Request) (*http.Response, error) {
 			return bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
 		},
-	}, groups)
-	return s.unconverted
+	}, s.groups)
 }
 
 func (s *Service) databaseBucketIDs(st *group.Storage, function string) (ids []string, err error) {

@@ -93,7 +93,7 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 			ops = append(ops, store.Op{Kind: store.OpDrop, Bucket: b.Name})
 		}
 	}
-	if fn := v.Desired.Functions[function]; fn != nil && s.fallbackManifest(v, fn) == nil {
+	if fn := v.Desired.Functions[function]; fn != nil && s.groups.Fallback(v, fn) == nil {
 		for name := range manifest.ByStoredName(fn.Live.Manifest.State) { // create declared buckets now, so that they are listed before their first write
 			limits, declared := s.declaredLimits(&fn.Live.Manifest, name)
 			if declared && !slices.ContainsFunc(buckets, func(b *store.Bucket) bool { return b.Name == name }) {

@@ -79,7 +79,7 @@ func (w *world) start(id perigee.NodeID) *Service {
 	}
 	clock := new(clustertime.Clock)
 	clock.Set(clustertime.Trusted, 0, time.Now())
-	s := New(Config{
+	groups := group.New(group.Config{
 		Clock: clock,
 		Dir:   filepath.Join(w.dir, string(id)), Socket: socket, Self: viewtest.Claims(id),
 		View: func() *perigee.View {
@@ -129,11 +129,18 @@ func (w *world) start(id perigee.NodeID) *Service {
 			return nil
 		},
 	})
-	w.t.Cleanup(s.Close)
+	s := New(groups, Config{})
+	w.t.Cleanup(s.stop)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.node[id] = s
 	return s
+}
+
+// stop closes a node's groups and buckets.
+func (s *Service) stop() {
+	s.groups.Close()
+	s.Close()
 }
 
 // run makes all nodes follow the records until stop is called or the test ends.
@@ -141,7 +148,7 @@ func (w *world) run() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for _, s := range w.node {
-		all.Go(func() { _ = s.Run(ctx) })
+		all.Go(func() { _ = s.groups.Run(ctx) })
 	}
 	stop = func() { cancel(); all.Wait() }
 	w.t.Cleanup(stop)
@@ -152,7 +159,7 @@ func (w *world) run() (stop func()) {
 func (w *world) runNode(s *Service) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { _ = s.Run(ctx) })
+	running.Go(func() { _ = s.groups.Run(ctx) })
 	w.t.Cleanup(func() { cancel(); running.Wait() })
 }
 
@@ -194,25 +201,25 @@ func (w *world) changeFunction(f func(*perigee.Function)) {
 }
 
 // newCluster returns a running world in which the first node is the primary and the key has the value "one".
-func newCluster(t *testing.T, guarantee Guarantee, nodes ...perigee.NodeID) *world {
+func newCluster(t *testing.T, guarantee group.Guarantee, nodes ...perigee.NodeID) *world {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, nodes...)
-	if guarantee == GuaranteeAsync {
+	if guarantee == group.GuaranteeAsync {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 	}
 	w.run()
-	w.must(w.node[nodes[0]].Found(t.Context(), function))
+	w.must(w.node[nodes[0]].groups.Found(t.Context(), function))
 	w.want(nodes[0], "PUT", key, "one", 204, "")
 	w.settled(guarantee)
 	return w
 }
 
 // settled waits until all replicas are in place, and returns their nodes in alphabetical order.
-func (w *world) settled(guarantee Guarantee) (nodes []perigee.NodeID) {
+func (w *world) settled(guarantee group.Guarantee) (nodes []perigee.NodeID) {
 	w.t.Helper()
 	poll.NoError(w.t, time.Minute, "the replicas to settle", func() error {
 		h := w.primaryClaim()
-		r, err := w.service(h.Node).Replication(w.t.Context(), function)
+		r, err := w.service(h.Node).groups.Replication(w.t.Context(), group.KeyNamed(function))
 		if err != nil || r.Changing || r.Guarantee != guarantee || r.Primary != h.Node || r.Warning != "" || (len(r.Replicas) > 1 && h.Standby == "") {
 			return fmt.Errorf("%#v, %v", r, err)
 		}
@@ -294,7 +301,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	defer r.Body.Close()
 	mux := http.NewServeMux()
-	to.Handle(mux)
+	to.groups.Handle(mux)
 	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, viewtest.Claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
 	in.Header, in.ContentLength = r.Header, r.ContentLength
 	if strings.HasPrefix(r.URL.Path, "/state/feed/") {

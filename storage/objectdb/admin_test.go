@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
@@ -30,11 +29,11 @@ type cluster struct {
 
 type node struct {
 	*objectdb.Service
-	state  *kv.Service
+	state  *storagetest.Node
 	alarms chan objectdb.Alarm
 }
 
-func newCluster(t *testing.T, found func(*kv.Service) error, ids ...perigee.NodeID) *cluster {
+func newCluster(t *testing.T, found func(*storagetest.Node) error, ids ...perigee.NodeID) *cluster {
 	c := &cluster{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*node{}}
 	c.deploy(perigee.ObjectClass{})
 	for _, id := range ids {
@@ -44,7 +43,7 @@ func newCluster(t *testing.T, found func(*kv.Service) error, ids ...perigee.Node
 	return c
 }
 
-func foundEmpty(s *kv.Service) error { return s.Found(context.Background(), "shop") }
+func foundEmpty(s *storagetest.Node) error { return s.Groups.Found(context.Background(), "shop") }
 
 func (c *cluster) newNode(id perigee.NodeID) *node {
 	n := &node{alarms: make(chan objectdb.Alarm)}
@@ -96,7 +95,7 @@ func (c *cluster) fillCart(n *node) (st *objectdb.Storage) {
 	ctx := c.t.Context()
 	poll.Until(c.t, "the object is stored", func() bool {
 		var err error
-		if st, err = n.Open(n.state.Groups().ReplicaOf(c.View(), "shop"), cart, objectdb.Options{Name: "cart"}); err != nil {
+		if st, err = n.Open(n.state.Groups.ReplicaOf(c.View(), "shop"), cart, objectdb.Options{Name: "cart"}); err != nil {
 			return false
 		}
 		_, err = st.Exec(ctx, sqlapi.Statement{SQL: "CREATE TABLE IF NOT EXISTS items AS SELECT 'tea' AS name"})
@@ -179,7 +178,7 @@ func TestRestoredBackupRunsItsAlarmsWithoutACall(t *testing.T) {
 	c.fillCart(c.nodes["fra"])
 	var parts [][]byte
 	c.must(c.nodes["fra"].state.Dump(t.Context(), "shop", func(part []byte) error { parts = append(parts, part); return nil }))
-	restored := newCluster(t, func(s *kv.Service) error {
+	restored := newCluster(t, func(s *storagetest.Node) error {
 		return s.Restore(t.Context(), "shop", func() (part []byte, err error) {
 			if len(parts) == 0 {
 				return nil, io.EOF
@@ -215,7 +214,7 @@ func TestWrongClockDropsNoNamespace(t *testing.T) {
 	n := c.nodes["fra"]
 	c.fillCart(n).Close()
 	c.EndPreviewByWrongClock("shop")
-	summary, err := n.state.Groups().CellReplica(c.View(), group.Main("shop")).Summary()
+	summary, err := n.state.Groups.CellReplica(c.View(), group.Main("shop")).Summary()
 	if err != nil || len(summary.Namespaces) != 1 {
 		t.Errorf("%+v, %v", summary, err)
 	}

@@ -59,7 +59,7 @@ func TestCommandsReachObjectsInEveryCell(t *testing.T) {
 			return err
 		}
 		leader := c.nodes[owner.LatestPrimary(c.View()).Node]
-		return leader.Move(ctx, leader.state.Groups().CellReplica(c.View(), owner.Key), cartWithID(moved), 7, objectdb.Placement{Reason: "a test", Fixed: true}, nil)
+		return leader.Move(ctx, leader.state.Groups.CellReplica(c.View(), owner.Key), cartWithID(moved), 7, objectdb.Placement{Reason: "a test", Fixed: true}, nil)
 	})
 
 	alarm = alarm.Add(time.Hour)

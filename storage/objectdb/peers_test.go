@@ -15,7 +15,7 @@ import (
 func (c *cluster) leaderOfCell(key group.Key) (n *node, g *replica.Group) {
 	poll.Until(c.t, "the cell has a leader", func() bool {
 		for _, n = range c.nodes {
-			g = n.state.Groups().CellReplica(c.View(), key)
+			g = n.state.Groups.CellReplica(c.View(), key)
 			if g != nil && g.Status().IsLeader {
 				return true
 			}
@@ -34,7 +34,7 @@ func TestObjectMovesBetweenReplicatedCellsAndSurvivesAForcedPromotion(t *testing
 	poll.Until(t, "a cell exists", func() bool {
 		for _, anchor := range []perigee.NodeID{"b", "c"} { // one of them may have become the primary
 			if key.Cell == 0 {
-				key, _ = c.nodes["a"].state.Groups().Cells().EnsureCell(ctx, "shop", anchor, objectid.Anywhere)
+				key, _ = c.nodes["a"].state.Groups.Cells().EnsureCell(ctx, "shop", anchor, objectid.Anywhere)
 			}
 		}
 		return key.Cell != 0
@@ -63,7 +63,7 @@ func TestObjectMovesBetweenReplicatedCellsAndSurvivesAForcedPromotion(t *testing
 	})
 	for _, key := range []group.Key{group.Main("shop"), key} {
 		poll.Until(t, "the cell is promoted", func() bool {
-			groups := c.nodes["c"].state.Groups()
+			groups := c.nodes["c"].state.Groups
 			return groups.Promote(ctx, key, true) == nil && groups.CellReplica(c.View(), key).Status().Origin.Group != 0
 		})
 	}

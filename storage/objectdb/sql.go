@@ -125,7 +125,7 @@ func (st *Storage) RestoreAtNextStart(ctx context.Context, target pagedb.Bookmar
 	return undo, st.awaitWrites(ctx)
 }
 
-// RestoredAt returns the time that the object's group has recorded for its last restore from a backup, or 0.
+// RestoredAt returns when the data of the object's group was last restored, in Unix milliseconds, or 0.
 func (st *Storage) RestoredAt() int64 { return st.term.group.Status().Settings.Restore.At }
 
 func (st *Storage) awaitWrites(ctx context.Context) (err error) {

@@ -198,7 +198,7 @@ func TestPlannedMoveFailsNoTransaction(t *testing.T) {
 	for _, to := range []perigee.NodeID{"ams", "cdg"} {
 		before := acknowledged.Load()
 		poll.Until(t, "more writes", func() bool { return acknowledged.Load() > before+10 || t.Failed() })
-		if err := w.nodes["fra"].state.Move(t.Context(), "shop", to); err != nil {
+		if err := w.nodes["fra"].state.Groups.Move(t.Context(), group.KeyNamed("shop"), to); err != nil {
 			t.Error(err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
@@ -132,7 +133,7 @@ func TestDeposedPrimaryConfirmsNoRead(t *testing.T) {
 	}
 	reading := f.Reading()
 	f.End()
-	if err := w.nodes["fra"].state.Move(t.Context(), "shop", "ams"); err != nil {
+	if err := w.nodes["fra"].state.Groups.Move(t.Context(), group.KeyNamed("shop"), "ams"); err != nil {
 		t.Fatal(err)
 	}
 	conn := w.nodes["fra"].Connect("shop", "main")

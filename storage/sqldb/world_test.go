@@ -23,7 +23,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
@@ -45,7 +44,7 @@ type world struct {
 
 type node struct {
 	*Service
-	state *kv.Service
+	state *storagetest.Node
 }
 
 var shop = perigee.Manifest{
@@ -71,7 +70,7 @@ func startWorld(t *testing.T, cluster *storagetest.Cluster, ids ...perigee.NodeI
 	for _, id := range ids {
 		w.nodes[id] = w.newNode(id)
 	}
-	if err := w.nodes[ids[0]].state.Found(t.Context(), "shop"); err != nil {
+	if err := w.nodes[ids[0]].state.Groups.Found(t.Context(), "shop"); err != nil {
 		t.Fatal(err)
 	}
 	w.request(ids[0]).expect("CREATE TABLE t(n UNIQUE)", "[]")

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -322,11 +323,11 @@ func (c *fakeCluster) State(_ context.Context, function string) (admin.State, er
 		},
 		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StatePrimary: admin.StatePrimary{
 			Primary:     perigee.Primary{Node: "syd-1"},
-			Replication: &kv.Replication{Guarantee: kv.GuaranteeMajority, Replicas: []kv.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
+			Replication: &group.Replication{Guarantee: group.GuaranteeMajority, Replicas: []group.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
 			Warnings:    []string{"the replica of the state of " + function + "@1 on wdc-1 is unreachable"},
 		}}},
-		Primaries: map[string]admin.StatePrimary{function: {Primary: perigee.Primary{Node: "fra-1"}, Replication: &kv.Replication{
-			Guarantee: kv.GuaranteeMajority, WriteLatency: 91e6, Replicas: []kv.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
+		Primaries: map[string]admin.StatePrimary{function: {Primary: perigee.Primary{Node: "fra-1"}, Replication: &group.Replication{
+			Guarantee: group.GuaranteeMajority, WriteLatency: 91e6, Replicas: []group.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},
 	}, c.call()
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // patience limits every wait. It is far more than a busy machine needs.
@@ -119,7 +119,7 @@ func (s *shop) settle(t *testing.T) (primary *devcluster.Member) {
 	return primary
 }
 
-func currentVoters(r *kv.Replication) (n int) {
+func currentVoters(r *group.Replication) (n int) {
 	if r == nil || r.Changing {
 		return 0
 	}

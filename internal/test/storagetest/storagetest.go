@@ -35,7 +35,7 @@ type Cluster struct {
 	Clock    clustertime.Clock // of all nodes; trusted at first
 
 	// Configure may change the configuration of each node as it starts. It is optional.
-	Configure func(*kv.Config)
+	Configure func(*group.Config)
 
 	// Delay returns the one-way latency of a new request. If it is set, the nodes talk through memory instead of sockets, and a
 	// request's host is the ID of its node.
@@ -49,8 +49,26 @@ type Cluster struct {
 	running sync.Map // by ID: its latest *process
 }
 
+// Node is the storage of one node: its groups, in which buckets are registered.
+type Node struct {
+	*kv.Service
+	Groups *group.Service
+}
+
+// Open returns a Node that belongs to no Cluster. It starts nothing.
+func Open(c group.Config) *Node {
+	groups := group.New(c)
+	return &Node{kv.New(groups, kv.Config{}), groups}
+}
+
+// Close stops the replicas and closes their files.
+func (n *Node) Close() {
+	n.Groups.Close()
+	n.Service.Close()
+}
+
 type process struct {
-	state   *kv.Service
+	state   *Node
 	ctx     context.Context // done once the process stops
 	handler http.Handler
 	server  *httptest.Server // nil with Cluster.Delay
@@ -74,10 +92,10 @@ func New(t testing.TB, m perigee.Manifest, nodes ...perigee.NodeID) *Cluster {
 
 // Start runs a node of the View until Stop or the end of the test. attach registers the kind of storage under test, and
 // returns the function that closes it, or nil.
-func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach func())) *kv.Service {
-	p, mux := &process{state: kv.New(c.config(id))}, http.NewServeMux()
-	detach := attach(p.state.Groups())
-	p.state.Handle(mux)
+func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach func())) *Node {
+	p, mux := &process{state: Open(c.config(id))}, http.NewServeMux()
+	detach := attach(p.state.Groups)
+	p.state.Groups.Handle(mux)
 	p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Serve(mux, w, r) })
 	if c.Delay == nil {
 		p.server = httptest.NewUnstartedServer(p.handler)
@@ -101,13 +119,13 @@ func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach f
 	})
 	c.t.Cleanup(p.stop)
 	c.running.Store(id, p)
-	running.Go(func() { _ = p.state.Run(ctx) })
+	running.Go(func() { _ = p.state.Groups.Run(ctx) })
 	return p.state
 }
 
-func (c *Cluster) config(id perigee.NodeID) kv.Config {
+func (c *Cluster) config(id perigee.NodeID) group.Config {
 	connect := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
-	cfg := kv.Config{
+	cfg := group.Config{
 		Dir:     filepath.Join(c.Dir, string(id)),
 		Self:    c.View().Observed.Nodes[id].NodeClaims,
 		View:    c.View,
@@ -166,8 +184,8 @@ func (c *Cluster) AwaitMajority(function string) {
 		if h == nil || c.process(h.Node) == nil {
 			return fmt.Errorf("the primary does not run: %+v", h)
 		}
-		r, err := c.process(h.Node).state.Replication(c.t.Context(), function)
-		if err != nil || r.Changing || r.Guarantee != kv.GuaranteeMajority {
+		r, err := c.process(h.Node).state.Groups.Replication(c.t.Context(), group.KeyNamed(function))
+		if err != nil || r.Changing || r.Guarantee != group.GuaranteeMajority {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

@@ -99,7 +99,7 @@ func (w *world) OpenFile(context.Context, *perigee.Revision, perigee.Digest) (io
 func (w *world) start(id perigee.NodeID) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	groups := w.Start(id, func(*group.Service) func() { return func() { cancel(); running.Wait() } }).Groups()
+	groups := w.Start(id, func(*group.Service) func() { return func() { cancel(); running.Wait() } }).Groups
 	s := upload.New(upload.Config{
 		Self:    id,
 		Signer:  w.keys.Node(id),

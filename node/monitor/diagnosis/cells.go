@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Groups returns the sorted groups that a filter selects: all for "", those of a function, or one such as chat@3.
@@ -44,8 +43,8 @@ func (s *StateSurvey) hasRetired(key group.Key) bool {
 }
 
 // replicasOf returns all replicas of a report, by the names of their groups.
-func replicasOf(report kv.Report) map[string]kv.LocalReplica {
-	all := map[string]kv.LocalReplica{}
+func replicasOf(report group.Report) map[string]group.LocalReplica {
+	all := map[string]group.LocalReplica{}
 	maps.Copy(all, report.Functions)
 	maps.Copy(all, report.Cells)
 	return all

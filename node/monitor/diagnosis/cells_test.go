@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // withCell returns a survey with cell 0 of shop on a, b and c in Washington, and a further cell on nodes in Frankfurt.
@@ -20,17 +19,17 @@ func withCell(cell perigee.Cell, ids ...perigee.NodeID) *StateSurvey {
 	}
 	s.View.Desired.Primaries["shop"][0].Cells = &perigee.CellRegistry{Cells: []perigee.Cell{cell}}
 	s.View.Desired.CellPrimaries = map[perigee.CellKey][]*perigee.Primary{perigee.CellKey(key): {{Node: ids[0], Number: 1 << 50}}}
-	var members []kv.Replica
+	var members []group.Replica
 	for _, id := range ids {
-		members = append(members, kv.Replica{Node: id, Voter: true, Current: true})
+		members = append(members, group.Replica{Node: id, Voter: true, Current: true})
 	}
 	for i, id := range ids {
 		s.View.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: "fra"}, State: perigee.NodeAlive}
-		r := kv.LocalReplica{Group: 1, Term: 1, Members: members, Leader: ids[0]}
+		r := group.LocalReplica{Group: 1, Term: 1, Members: members, Leader: ids[0]}
 		if i == 0 {
-			r.Replication = &kv.Replication{Primary: id, Replicas: members}
+			r.Replication = &group.Replication{Primary: id, Replicas: members}
 		}
-		s.Reports[id] = kv.Report{Cells: map[string]kv.LocalReplica{key.String(): r}}
+		s.Reports[id] = group.Report{Cells: map[string]group.LocalReplica{key.String(): r}}
 	}
 	return s
 }
@@ -65,7 +64,7 @@ func TestCellThatOtherNodesKnowToBeRetiredIsNotLost(t *testing.T) {
 
 	// The retirement of an earlier group says nothing about the one that has taken its number.
 	for closed, isLost := range map[uint64]bool{current: false, current - 1: true} {
-		s.Reports["x"] = kv.Report{RetiredCells: map[string]uint64{"shop@1": closed}}
+		s.Reports["x"] = group.Report{RetiredCells: map[string]uint64{"shop@1": closed}}
 		s.Reports["y"] = s.Reports["x"]
 		if got := s.warnings(time.Now()); (len(got) > 0) != isLost {
 			t.Errorf("group %d of %d has closed: got %+v", closed, current, got)

@@ -7,7 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // BackupFileLifetime is how long a backup file counts as a backup. It leaves a weekly job a day to spare.
@@ -28,7 +28,7 @@ func MissingBackupHints(v *perigee.View, continuous admin.BackupStatus, fileWrit
 		}
 
 		// A file has only the data that its node may hold.
-		if !slices.ContainsFunc(fileWriters, func(n perigee.NodeClaims) bool { return kv.Allows(v, fn.Name, n) == nil }) {
+		if !slices.ContainsFunc(fileWriters, func(n perigee.NodeClaims) bool { return group.KeyNamed(fn.Name).Allows(v, n) == nil }) {
 			names = append(names, fn.Name)
 		}
 	}

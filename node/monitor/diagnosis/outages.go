@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // outageWarnings names every function that cannot serve its live revision or awaits a restore.
@@ -28,7 +27,7 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	}
 	for _, fn := range s.View.Desired.ByName() {
 		need := pending[fn.Name]
-		if kv.AwaitsRestore(s.View, fn.Name) {
+		if group.AwaitsRestore(s.View, fn.Name) {
 			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, fn.Name, "perigee show", s.pendingRestoreWarning(need)))
 		} else {
 			out = append(out, s.functionUnavailableWarning(fn, slices.Contains(need.Pending, "code"))...)

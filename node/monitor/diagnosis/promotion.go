@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // ChoosePromotion returns the node to promote, given the operator's choice, which may be "". If no promotion is needed,
@@ -22,10 +22,10 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StatePrimary, at 
 	if slow := s.slowVoter(&h.Primary, h.Replication); primary == "" && slow != "" && !force && s.View.Observed.Nodes[slow].State == perigee.NodeAlive && !s.canElect(h.Replication, function) {
 		return "", false, fmt.Errorf("%s did not respond, but may still be running: try again in a few seconds, or use --force to fail over anyway", slow)
 	}
-	_, primaryErr := kv.Primary(s.View, function) // set if the placement forbids the primary
+	_, primaryErr := group.KeyNamed(function).Primary(s.View) // set if the placement forbids the primary
 	switch {
 	case primary == "" || (force && (at != primary || s.RivalPrimaries(function) != nil)):
-	case at == primary || (at == "" && h.Replication.Guarantee == kv.GuaranteeMajority):
+	case at == primary || (at == "" && h.Replication.Guarantee == group.GuaranteeMajority):
 		return primary, false, nil
 	case primaryErr == nil:
 		return "", false, fmt.Errorf("its primary %s is up: use `perigee state move %s NODE`, which loses no writes, or --force to fail over anyway", primary, function)
@@ -46,7 +46,7 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StatePrimary, at 
 }
 
 // canElect reports whether a majority of the voters is working. r may be nil.
-func (s *StateSurvey) canElect(r *kv.Replication, function string) bool {
+func (s *StateSurvey) canElect(r *group.Replication, function string) bool {
 	if r == nil {
 		return false
 	}

@@ -7,17 +7,16 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // UnfinishedRestore returns the primary of a function or a cell, and its report, if its data is on hold. Otherwise the node is "".
-func (s *StateSurvey) UnfinishedRestore(name string) (perigee.NodeID, kv.LocalReplica) {
+func (s *StateSurvey) UnfinishedRestore(name string) (perigee.NodeID, group.LocalReplica) {
 	for _, id := range s.copies(name) {
 		if r := s.ReplicaOn(id, name); r.Restore.Pending && r.Leader == id {
 			return id, r
 		}
 	}
-	return "", kv.LocalReplica{}
+	return "", group.LocalReplica{}
 }
 
 // restoreProblems reports each function whose restored data is on hold.
@@ -41,7 +40,7 @@ func (s *StateSurvey) restoreProblems() (out []admin.Problem) {
 	return out
 }
 
-func (s *StateSurvey) finishAdvice(fn *perigee.Function, r kv.LocalReplica) string {
+func (s *StateSurvey) finishAdvice(fn *perigee.Function, r group.LocalReplica) string {
 	lacksCells := slices.ContainsFunc(group.Cells(s.View, fn.Name), func(c group.Cell) bool { return c.Leader == "" })
 	for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 		if group.OriginalID(rev) != r.Restore.Revision {
@@ -59,7 +58,7 @@ func (s *StateSurvey) finishAdvice(fn *perigee.Function, r kv.LocalReplica) stri
 }
 
 // revisionFlag returns the flag with which `perigee state reinstate` also brings back the code from before a restore.
-func revisionFlag(inService kv.LocalReplica) string {
+func revisionFlag(inService group.LocalReplica) string {
 	if inService.Restore.Replaced == "" {
 		return ""
 	}

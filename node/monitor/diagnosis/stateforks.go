@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // ForkProblems reports two primaries and set-aside copies of a function's state, or of all state if function is "".
@@ -31,7 +30,7 @@ func (s *StateSurvey) ForkProblems(function string) (out []admin.Problem) {
 // RivalPrimaries returns two nodes that can both acknowledge writes to a function's state, or nil. Two leaders of the same
 // voters do not count, because only one of them has a majority.
 func (s *StateSurvey) RivalPrimaries(function string) []perigee.NodeID {
-	voters := func(r kv.LocalReplica) (ids []perigee.NodeID) {
+	voters := func(r group.LocalReplica) (ids []perigee.NodeID) {
 		for _, m := range r.Members {
 			if m.Voter {
 				ids = append(ids, m.Node)
@@ -55,7 +54,7 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 			if (function != "" && c.Function != function) || s.isPartOfOtherCopy(c) {
 				continue
 			}
-			var inService kv.LocalReplica
+			var inService group.LocalReplica
 			if copies := s.copies(c.Function); len(copies) > 0 {
 				inService = s.ReplicaOn(copies[0], c.Function)
 			}

@@ -10,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // StateSurvey combines the nodes' reports about their replicas. The cluster's records name only the primary and one
@@ -18,7 +17,7 @@ import (
 // function, they accept the name of a further cell, such as chat@3.
 type StateSurvey struct {
 	View    *perigee.View
-	Reports map[perigee.NodeID]kv.Report
+	Reports map[perigee.NodeID]group.Report
 	Silent  map[perigee.NodeID]bool // asked without a response; nodes in neither map are judged by gossip
 }
 
@@ -29,7 +28,7 @@ func (s *StateSurvey) isUp(id perigee.NodeID) bool { return IsNodeUp(s.View, id)
 func (s *StateSurvey) IsSlow(id perigee.NodeID) bool { return s.Silent[id] && IsNodeUp(s.View, id) }
 
 // slowVoter returns a slow node that might be the primary or complete a majority, or "". r may be nil.
-func (s *StateSurvey) slowVoter(h *perigee.Primary, r *kv.Replication) perigee.NodeID {
+func (s *StateSurvey) slowVoter(h *perigee.Primary, r *group.Replication) perigee.NodeID {
 	if s.IsSlow(h.Node) {
 		return h.Node
 	}
@@ -44,7 +43,7 @@ func (s *StateSurvey) slowVoter(h *perigee.Primary, r *kv.Replication) perigee.N
 }
 
 // ReplicaOn returns what a node has reported about its copy of a function's state.
-func (s *StateSurvey) ReplicaOn(id perigee.NodeID, function string) kv.LocalReplica {
+func (s *StateSurvey) ReplicaOn(id perigee.NodeID, function string) group.LocalReplica {
 	return s.Reports[id].Replica(function)
 }
 
@@ -86,21 +85,21 @@ func (s *StateSurvey) IntactCopy(function string) perigee.NodeID {
 // Lost reports whether a function's state has no intact copy left. If the primary is running, only it can accept a
 // replacement, and it is returned too.
 func (s *StateSurvey) Lost(function string) (lost bool, primary perigee.NodeID) {
-	h, _ := kv.Primary(s.View, function)
+	h, _ := group.KeyNamed(function).Primary(s.View)
 	switch {
 	case h == nil || s.IntactCopy(function) != "":
 		return false, ""
 	case s.ReplicaOn(h.Node, function).Lost:
 		return true, h.Node
 	}
-	return kv.Lost(s.View, function), ""
+	return group.KeyNamed(function).Lost(s.View), ""
 }
 
 // replication describes a function's replicas, or returns nil if no running node knows them. Primary is "" if there is
 // no working primary.
-func (s *StateSurvey) replication(function string) *kv.Replication {
-	var r *kv.Replication
-	var newest kv.LocalReplica
+func (s *StateSurvey) replication(function string) *group.Replication {
+	var r *group.Replication
+	var newest group.LocalReplica
 	copies := s.copies(function)
 	for _, id := range copies { // a deposed primary may not have noticed yet
 		if c := s.ReplicaOn(id, function); c.Replication != nil && cmp.Or(cmp.Compare(c.Group, newest.Group), cmp.Compare(c.Term, newest.Term)) > 0 {
@@ -112,7 +111,7 @@ func (s *StateSurvey) replication(function string) *kv.Replication {
 	case len(copies) > 0:
 		r = s.replicationSeenBy(copies[0], function)
 	default:
-		if r = kv.LegacyReplication(s.View, function); r == nil {
+		if r = group.LegacyReplication(s.View, function); r == nil {
 			return nil
 		}
 	}
@@ -127,9 +126,9 @@ func (s *StateSurvey) replication(function string) *kv.Replication {
 }
 
 // replicationSeenBy describes a group whose primary did not report.
-func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *kv.Replication {
+func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *group.Replication {
 	c := s.ReplicaOn(id, function)
-	r := &kv.Replication{Guarantee: kv.GuaranteeSingle}
+	r := &group.Replication{Guarantee: group.GuaranteeSingle}
 	if _, reported := s.Reports[c.Leader]; !reported { // otherwise that node has said that it is not the primary
 		r.Primary = c.Leader
 	}
@@ -139,16 +138,16 @@ func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *kv.
 	}
 	switch _, voters := s.countVoters(r, function); {
 	case voters > 1:
-		r.Guarantee = kv.GuaranteeMajority
+		r.Guarantee = group.GuaranteeMajority
 	case len(r.Replicas) > 1 && c.Async:
-		r.Guarantee = kv.GuaranteeAsync
+		r.Guarantee = group.GuaranteeAsync
 	case len(r.Replicas) > 1:
-		r.Guarantee = kv.GuaranteeStandby
+		r.Guarantee = group.GuaranteeStandby
 	}
 	return r
 }
 
-func (s *StateSurvey) countVoters(r *kv.Replication, function string) (up, all int) {
+func (s *StateSurvey) countVoters(r *group.Replication, function string) (up, all int) {
 	for _, c := range r.Replicas {
 		if !c.Voter {
 			continue
@@ -163,7 +162,7 @@ func (s *StateSurvey) countVoters(r *kv.Replication, function string) (up, all i
 
 // Primary describes a function that has state, with its problems and their remedies.
 func (s *StateSurvey) Primary(function string) admin.StatePrimary {
-	h, primaryErr := kv.Primary(s.View, function)
+	h, primaryErr := group.KeyNamed(function).Primary(s.View)
 	if h == nil { // a cell awaits its restore
 		return admin.StatePrimary{Trouble: primaryErr.Error()}
 	}
@@ -199,7 +198,7 @@ func (s *StateSurvey) Primary(function string) admin.StatePrimary {
 }
 
 // outage explains why a function's state has no primary, and what to do. r is nil if no running node reported a copy.
-func (s *StateSurvey) outage(function string, h *perigee.Primary, r *kv.Replication) string {
+func (s *StateSurvey) outage(function string, h *perigee.Primary, r *group.Replication) string {
 	var down []string
 	up, voters := 0, 0
 	if r != nil {
@@ -244,7 +243,7 @@ func (s *StateSurvey) outage(function string, h *perigee.Primary, r *kv.Replicat
 		return fmt.Sprintf("%s%sfail over to %s with `perigee state promote %s`", unavailable, cause, survivor, owner)
 	case survivor != "":
 		return fmt.Sprintf("%s%s%s, or fail over to %s with `perigee state promote %s`", unavailable, cause, start, survivor, owner)
-	case kv.Lost(s.View, function):
+	case group.KeyNamed(function).Lost(s.View):
 		return fmt.Sprintf("%s%sno running node has a copy, so load a backup with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", unavailable, cause, function)
 	}
 	return unavailable + cause + start + "; no other replica is up, so if the data is lost, remove the dead nodes with --lose-state and run `perigee restore --resume SOURCE`"

@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -20,18 +19,18 @@ func threeReplicas(functions ...string) *StateSurvey {
 			Desired:  &perigee.Desired{Primaries: map[string][]*perigee.Primary{}, Functions: map[string]*perigee.Function{}, Revoked: map[perigee.NodeID]bool{}, Regions: perigee.BuiltinRegions()},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		},
-		Reports: map[perigee.NodeID]kv.Report{}, Silent: map[perigee.NodeID]bool{},
+		Reports: map[perigee.NodeID]group.Report{}, Silent: map[perigee.NodeID]bool{},
 	}
-	members := []kv.Replica{{Node: "a", Voter: true, Current: true}, {Node: "b", Voter: true, Current: true}, {Node: "c", Voter: true, Current: true}}
+	members := []group.Replica{{Node: "a", Voter: true, Current: true}, {Node: "b", Voter: true, Current: true}, {Node: "c", Voter: true, Current: true}}
 	for _, m := range members {
 		s.View.Observed.Nodes[m.Node] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: m.Node, Region: "fra"}, State: perigee.NodeAlive}
-		s.Reports[m.Node] = kv.Report{Functions: map[string]kv.LocalReplica{}}
+		s.Reports[m.Node] = group.Report{Functions: map[string]group.LocalReplica{}}
 		for _, name := range functions {
 			s.View.Desired.Functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{}}
 			s.View.Desired.Primaries[name] = []*perigee.Primary{{Node: "a", Standby: "b", Number: 1 << 50}}
-			r := kv.LocalReplica{Group: 1, Term: 1, Applied: 5, Members: members, Leader: "a"}
+			r := group.LocalReplica{Group: 1, Term: 1, Applied: 5, Members: members, Leader: "a"}
 			if m.Node == "a" {
-				r.Replication = &kv.Replication{Guarantee: kv.GuaranteeMajority, Primary: "a", Replicas: members}
+				r.Replication = &group.Replication{Guarantee: group.GuaranteeMajority, Primary: "a", Replicas: members}
 			}
 			s.Reports[m.Node].Functions[name] = r
 		}
@@ -46,33 +45,33 @@ func (s *StateSurvey) kill(ids ...perigee.NodeID) {
 	}
 }
 
-func (s *StateSurvey) alter(id perigee.NodeID, change func(*kv.LocalReplica)) {
+func (s *StateSurvey) alter(id perigee.NodeID, change func(*group.LocalReplica)) {
 	r := s.ReplicaOn(id, "shop")
 	change(&r)
 	s.Reports[id].Functions["shop"] = r
 }
 
 func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
-	leaderless := func(r *kv.LocalReplica) { r.Leader, r.Leaderless, r.Warning = "", true, "run promote" }
+	leaderless := func(r *group.LocalReplica) { r.Leader, r.Leaderless, r.Warning = "", true, "run promote" }
 	for name, c := range map[string]struct {
 		fault   func(*StateSurvey)
 		warning string         // the only one; "" = none
 		promote perigee.NodeID // "" = no promotion is attempted
 	}{
 		"healthy":  {fault: func(*StateSurvey) {}},
-		"election": {func(s *StateSurvey) { s.kill("a"); s.alter("c", func(r *kv.LocalReplica) { r.Applied++ }) }, "needs no action", "c"},
+		"election": {func(s *StateSurvey) { s.kill("a"); s.alter("c", func(r *group.LocalReplica) { r.Applied++ }) }, "needs no action", "c"},
 		"copy that does not fit": {fault: func(s *StateSurvey) {
-			s.alter("a", func(r *kv.LocalReplica) { r.NoRoom = []group.NoRoom{{Node: "c", Need: 200 << 20, Room: 156 << 20}} })
+			s.alter("a", func(r *group.LocalReplica) { r.NoRoom = []group.NoRoom{{Node: "c", Need: 200 << 20, Room: 156 << 20}} })
 		}, warning: "shop is not copied to c, because it needs up to 200 MiB, but the disk of c has room for 156 MiB"},
 		"replica cut off": {func(s *StateSurvey) { s.alter("c", leaderless) }, "on c does not reach the primary a", ""},
 		"lost majority":   {func(s *StateSurvey) { s.kill("a", "b"); s.alter("c", leaderless) }, "it has lost its majority: a is down and b is down, so only 1 of its 3 replicas is working: start a or b; if that is impossible, continue from the copy on c", "c"},
 		"old copy of a disk": {func(s *StateSurvey) {
 			s.kill("a")
-			s.alter("b", func(r *kv.LocalReplica) { leaderless(r); r.Abstains, r.Applied = true, 1 })
+			s.alter("b", func(r *group.LocalReplica) { leaderless(r); r.Abstains, r.Applied = true, 1 })
 			s.alter("c", leaderless)
 		}, "a is down and b was started from an old copy of its disk, so only 1 of its 3 replicas is working: start a;", "c"},
 		"repaired replica": {fault: func(s *StateSurvey) {
-			s.Reports["b"] = kv.Report{Functions: s.Reports["b"].Functions, Repairs: []replica.Repair{{Name: "shop", At: time.Now(), Damage: "the database is damaged"}}}
+			s.Reports["b"] = group.Report{Functions: s.Reports["b"].Functions, Repairs: []replica.Repair{{Name: "shop", At: time.Now(), Damage: "the database is damaged"}}}
 		}, warning: "because the database is damaged: check that node's disk"},
 		"primary that has not noticed its lost majority": {func(s *StateSurvey) { s.kill("b", "c") }, "continue from the copy on a", "a"},
 		"primary and standby removed": {func(s *StateSurvey) {
@@ -85,7 +84,7 @@ func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
 		}, "b did not respond in time", ""},
 		"all down": {func(s *StateSurvey) { s.kill("a", "b", "c") }, "its primary a is down: start a; no other replica is up", ""},
 		"damaged replica": {func(s *StateSurvey) {
-			s.alter("b", func(r *kv.LocalReplica) { r.Damaged, r.Faulty, r.Warning = true, true, "run promote" })
+			s.alter("b", func(r *group.LocalReplica) { r.Damaged, r.Faulty, r.Warning = true, true, "run promote" })
 		}, "on b is damaged and will be copied again", ""},
 	} {
 		s := threeReplicas("shop")
@@ -116,11 +115,11 @@ func TestStateProblemOfManyFunctionsGivesOneWarning(t *testing.T) {
 
 func TestTwoStatePrimariesAreReportedAsCritical(t *testing.T) {
 	s := threeReplicas("shop")
-	s.alter("c", func(r *kv.LocalReplica) { r.Replication = s.ReplicaOn("a", "shop").Replication })
+	s.alter("c", func(r *group.LocalReplica) { r.Replication = s.ReplicaOn("a", "shop").Replication })
 	if got := s.ForkProblems(""); got != nil {
 		t.Errorf("a deposed leader counts as a primary: %v", got)
 	}
-	s.alter("c", func(r *kv.LocalReplica) { r.Members = []kv.Replica{{Node: "c", Voter: true}} })
+	s.alter("c", func(r *group.LocalReplica) { r.Members = []group.Replica{{Node: "c", Voter: true}} })
 	if h := admin.NewHealth(s.warnings(time.Now())); h.Verdict != admin.VerdictCritical || h.Summary != "the state of shop has two primaries" {
 		t.Errorf("%+v", h)
 	}
@@ -141,8 +140,8 @@ func TestStatusIsCriticalIfFailoverLeftWritesOnlyOnOldPrimary(t *testing.T) {
 		{Group: 7, LastWrite: 2, Forked: true}: admin.VerdictCritical,
 	} {
 		s := threeReplicas("shop")
-		s.alter("a", func(r *kv.LocalReplica) { r.Origin = replica.Origin{Group: 7, Index: 5} })
-		s.Reports["c"] = kv.Report{Functions: s.Reports["c"].Functions, SetAside: []group.AsideCopy{{Function: "shop", ID: "x", Note: note}}}
+		s.alter("a", func(r *group.LocalReplica) { r.Origin = replica.Origin{Group: 7, Index: 5} })
+		s.Reports["c"] = group.Report{Functions: s.Reports["c"].Functions, SetAside: []group.AsideCopy{{Function: "shop", ID: "x", Note: note}}}
 		if h := admin.NewHealth(s.warnings(time.Now())); h.Verdict != want || !strings.Contains(h.Problems[0].Message, "perigee state discard shop c/x") {
 			t.Errorf("%+v: %+v", note, h)
 		}
@@ -152,7 +151,7 @@ func TestStatusIsCriticalIfFailoverLeftWritesOnlyOnOldPrimary(t *testing.T) {
 func TestStateOutageWarningGivesAgeOfSurvivingCopy(t *testing.T) {
 	s := threeReplicas("shop")
 	s.kill("a", "b")
-	s.alter("c", func(r *kv.LocalReplica) { r.Confirmed = time.Now().Add(-time.Hour) })
+	s.alter("c", func(r *group.LocalReplica) { r.Confirmed = time.Now().Add(-time.Hour) })
 	if got := strings.Join(messages(s.warnings(time.Now())), ""); !strings.Contains(got, "the copy on c was last known to be up to date 1h") {
 		t.Error(got)
 	}
@@ -174,7 +173,7 @@ func TestReadReplicaIsListedButDoesNotCountAsACopy(t *testing.T) {
 	s := threeReplicas("shop")
 	s.View.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
 	s.View.Observed.Nodes["d"] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "d", Region: "syd"}, State: perigee.NodeAlive}
-	s.Reports["d"] = kv.Report{ReadReplicas: map[string]kv.ReadReplica{"shop": {Node: "d", Problem: "the disk is full"}}}
+	s.Reports["d"] = group.Report{ReadReplicas: map[string]group.ReadReplica{"shop": {Node: "d", Problem: "the disk is full"}}}
 	if h := s.Primary("shop"); len(h.ReadReplicas) != 1 || len(h.Replication.Replicas) != 3 || h.Standby == "d" {
 		t.Errorf("%+v", h)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // maxRepeatedWarnings is the number of functions up to which the same problem is reported for each of them.
@@ -192,7 +191,7 @@ func Abbreviate(names []string) string {
 }
 
 // lostVoters says what has happened to each replica that cannot vote, such as "a is down and b was removed".
-func (s *StateSurvey) lostVoters(r *kv.Replication, function string) string {
+func (s *StateSurvey) lostVoters(r *group.Replication, function string) string {
 	var causes []string
 	for _, c := range r.Replicas {
 		switch local := s.ReplicaOn(c.Node, function); {

@@ -34,7 +34,7 @@ type Config struct {
 
 	Logger *slog.Logger // default slog.Default()
 
-	// Led is kv.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
+	// Led is group.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
 	Led func() map[string]uint64
 
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is

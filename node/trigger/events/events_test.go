@@ -18,14 +18,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
 type world struct {
 	t     testing.TB
-	state *kv.Service
+	state *storagetest.Node
 	queue *queue.Runner // the queue runner that start last created
 	got   chan string   // the events that the function received: kind, subject, id
 
@@ -48,7 +49,7 @@ func newWorld(t testing.TB, on ...perigee.Trigger) *world {
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 	}
 	dir := t.TempDir()
-	w.state = kv.New(kv.Config{
+	w.state = storagetest.Open(group.Config{
 		Dir: filepath.Join(dir, "buckets"), Socket: filepath.Join(dir, "sock"), Self: perigee.NodeClaims{ID: "a"}, View: w.View,
 		Full: func() error { return nil }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})

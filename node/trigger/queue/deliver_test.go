@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
@@ -148,7 +148,7 @@ func TestDelayedMessageSurvivesUpgrade(t *testing.T) {
 	old.socket = filepath.Join(old.dir, "s")
 	old.open()
 	old.mustSend(old.runner(), "mail", Message{ID: "delayed", Delay: 2 * time.Second})
-	old.state.Release()
+	old.state.Groups.Release()
 
 	next := &world{t: t, dir: old.dir, socket: old.socket, view: old.View(), serve: old.serve}
 	next.upgrading.Store(true)
@@ -238,7 +238,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 }
 
 // slowLog makes a scan time out, as a large backlog does.
-type slowLog struct{ *kv.Service }
+type slowLog struct{ *storagetest.Node }
 
 func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*nats.Entry, uint64, bool, error) {
 	time.Sleep(maxScanTimeForOldest)

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
@@ -33,7 +35,7 @@ type cluster struct {
 }
 
 type member struct {
-	state *kv.Service
+	state *storagetest.Node
 	*Runner
 	silent atomic.Bool // the node is cut off in both directions
 }
@@ -52,7 +54,7 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 	dir, log := t.TempDir(), slog.New(slog.NewTextHandler(t.Output(), nil))
 	for id, m := range c.nodes {
 		to := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
-		m.state = kv.New(kv.Config{
+		m.state = storagetest.Open(group.Config{
 			Dir: filepath.Join(dir, string(id)), Self: perigee.NodeClaims{ID: id}, View: c.View, Watch: c.watch, Control: to, Bulk: to, Logger: log,
 			Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 				from, ok := r.Context().Value(linkKey{}).(perigee.NodeID)
@@ -72,7 +74,7 @@ func newCluster(t testing.TB, serve http.HandlerFunc, on perigee.Trigger, ids ..
 		})
 	}
 	for _, m := range c.nodes {
-		all.Go(func() { _ = m.state.Run(ctx) })
+		all.Go(func() { _ = m.state.Groups.Run(ctx) })
 		all.Go(func() { _ = m.Run(ctx) })
 	}
 	return c
@@ -126,7 +128,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("silence")
 	}
 	mux := http.NewServeMux()
-	to.state.Handle(mux)
+	to.state.Groups.Handle(mux)
 	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), linkKey{}, l.from), r.Method, r.URL.RequestURI(), r.Body)
 	in.Header, in.ContentLength = r.Header, r.ContentLength
 	out := httptest.NewRecorder()
@@ -167,7 +169,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	send("a", Message{ID: "much later", Delay: time.Hour})
 	for i, to := range []perigee.NodeID{"b", "c"} {
 		until(t, "messages arrive", func() bool { return next.Load() > int64(messages*i/2) })
-		if err := c.nodes[c.primaryClaim().Node].state.Move(t.Context(), "digest", to); err != nil {
+		if err := c.nodes[c.primaryClaim().Node].state.Groups.Move(t.Context(), group.KeyNamed("digest"), to); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -192,7 +194,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 		return err == nil && slices.ContainsFunc(list, func(k kv.Kept) bool { return k.Bucket == kv.Messages && k.Whole.After(written) })
 	})
 	c.nodes[old.Node].silent.Store(true)
-	if err := c.nodes[c.primaryClaim().Standby].state.Promote(t.Context(), "digest", false); err != nil {
+	if err := c.nodes[c.primaryClaim().Standby].state.Groups.Promote(t.Context(), group.KeyNamed("digest"), false); err != nil {
 		t.Fatal(err)
 	}
 	send(c.primaryClaim().Node, Message{ID: "new"})

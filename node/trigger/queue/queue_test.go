@@ -21,7 +21,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
@@ -30,7 +31,7 @@ import (
 type world struct {
 	socket string // connects two processes; fake time cannot advance while it is open
 	t      testing.TB
-	state  *kv.Service
+	state  *storagetest.Node
 	dir    string
 
 	full      atomic.Bool
@@ -76,7 +77,7 @@ func (w *world) deploy(on ...perigee.Trigger) {
 
 // open starts the node's state service.
 func (w *world) open() {
-	w.state = kv.New(kv.Config{
+	w.state = storagetest.Open(group.Config{
 		Dir: filepath.Join(w.dir, "buckets"), Socket: w.socket, Self: perigee.NodeClaims{ID: "a"}, View: w.View,
 		Upgrading: w.upgrading.Load,
 		Full: func() error {
@@ -320,7 +321,7 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 		<-begun
 	}
 	old.resting.Store(true)
-	old.state.Release()
+	old.state.Groups.Release()
 
 	next := &world{t: t, dir: old.dir, socket: old.socket, view: old.View(), serve: old.serve}
 	next.upgrading.Store(true)

@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
@@ -133,7 +133,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 	}
 	if err != nil {
 		status := httpStatusForError(err)
-		if h, _ := kv.Primary(r.cfg.View(), function); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
+		if h, _ := group.KeyNamed(function).Primary(r.cfg.View()); status == http.StatusForbidden && h != nil && h.Node != r.cfg.Self {
 			// Placement rules keep this node from accessing the state itself.
 			if resp, err := r.forwardToNode(in, h.Node, function, name, caller, body); err == nil {
 				return resp

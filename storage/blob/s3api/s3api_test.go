@@ -33,7 +33,7 @@ func newClient(t testing.TB) client {
 		c.server = ForGuest(blob.New(blob.Config{Groups: groups, Self: viewtest.Claims("fra"), View: cluster.View}), &m)
 		return nil
 	})
-	if err := node.Found(t.Context(), "shop"); err != nil {
+	if err := node.Groups.Found(t.Context(), "shop"); err != nil {
 		t.Fatal(err)
 	}
 	return c

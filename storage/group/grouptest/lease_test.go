@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -34,7 +33,7 @@ type leaseWorld struct {
 	*storagetest.Cluster
 	t        *testing.T
 	manifest perigee.Manifest
-	state    *kv.Service
+	state    *storagetest.Node
 	sql      *sqldb.Service
 	files    *pagefile.Service
 	blobs    *blob.Service
@@ -61,7 +60,7 @@ func simulateLeases(t *testing.T, reads string, test func(*leaseWorld)) {
 				return w.sql.Close
 			})
 		}
-		w.must(w.state.Found(t.Context(), "shop"))
+		w.must(w.state.Groups.Found(t.Context(), "shop"))
 		w.AwaitMajority("shop")
 		w.must(w.guest().run("bucket PUT, blob PUT, sql CREATE TABLE t(n)"))
 		time.Sleep(20 * time.Second) // the group sleeps
@@ -205,7 +204,7 @@ func TestWriteAtAnotherPrimaryDependsOnTheProofOfEarlierReads(t *testing.T) {
 		for _, primary := range []perigee.NodeID{"ams", "fra"} {
 			beforeMove := w.guest()
 			w.must(beforeMove.run("bucket GET"))
-			w.must(w.state.Move(w.t.Context(), "shop", primary))
+			w.must(w.state.Groups.Move(w.t.Context(), group.KeyNamed("shop"), primary))
 			for _, write := range fencedWrites {
 				w.must(beforeMove.run(write))
 				g := w.guest()
@@ -221,7 +220,7 @@ func TestWriteAtAnotherPrimaryDependsOnTheProofOfEarlierReads(t *testing.T) {
 
 func TestObjectAcceptsSocketsUnderTheLeaseButProvesOtherAnswers(t *testing.T) {
 	simulateLeases(t, "", func(w *leaseWorld) {
-		groups := w.state.Groups()
+		groups := w.state.Groups
 		objects := objectdb.New(objectdb.Config{Pages: w.files.Set(), Write: groups.Write, Logger: w.Logger})
 		defer objects.Close()
 		room, err := objects.Open(groups.ReplicaOf(w.View(), "shop"), objectdb.Ref{Namespace: "Room"}, objectdb.Options{})

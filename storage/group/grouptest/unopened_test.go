@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestPrimaryThatCannotOpenItsReplicaHasNotLostIt(t *testing.T) {
@@ -20,7 +20,7 @@ func TestPrimaryThatCannotOpenItsReplicaHasNotLostIt(t *testing.T) {
 		w.kill("fra-1")
 
 		var file string
-		w.Configure = func(c *kv.Config) {
+		w.Configure = func(c *group.Config) {
 			w.configure(c)
 			files, err := filepath.Glob(filepath.Join(c.Dir, "groups", chat+".*", "state.db"))
 			w.must(err)
@@ -68,7 +68,7 @@ func TestPrimaryResignsForAnUpgradeBeforeIdleReplicasAreOpen(t *testing.T) {
 		w.kill("fra-1")
 
 		log := stallingLog{make(chan struct{})}
-		w.Configure = func(c *kv.Config) {
+		w.Configure = func(c *group.Config) {
 			w.configure(c)
 			c.Logger = slog.New(log)
 			for i := range 20 { // too many to open at the start

@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -101,7 +100,7 @@ func (b checkedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (w *world) configure(c *kv.Config) {
+func (w *world) configure(c *group.Config) {
 	id, claim := c.Self.ID, c.ClaimCell
 	c.View = func() *perigee.View {
 		if v, ok := w.frozen.Load(id); ok {

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/pagesql"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
 
@@ -117,7 +118,7 @@ func TestGuestContinuesAfterAMoveAndAFailover(t *testing.T) {
 	local, remote := w.guestAt("a"), w.guestAt("c")
 	local.expect("CREATE TABLE t (n); INSERT INTO t VALUES (1)", "")
 	remote.expect("INSERT INTO t VALUES (2)", "")
-	w.must(w.node("a").state.Move(t.Context(), function, "b"))
+	w.must(w.node("a").state.Groups.Move(t.Context(), group.KeyNamed(function), "b"))
 	local.expect("INSERT INTO t VALUES (3)", "")
 	remote.expect("INSERT INTO t VALUES (4); BEGIN; INSERT INTO t VALUES ('interrupted')", "")
 	w.awaitMembers(3)
@@ -133,7 +134,7 @@ func TestPreviousProcessOfAnUpgradeReachesTheNextOne(t *testing.T) {
 	w := newWorld(t, "a")
 	g := w.guestAt("a")
 	g.expect("CREATE TABLE t (n); INSERT INTO t VALUES (1)", "")
-	g.at.state.Release()
+	g.at.state.Groups.Release()
 	w.start("a")
 	g.expect("INSERT INTO t VALUES (randomblob(200000)); SELECT count(*) FROM t", "2")
 	w.guestAt("a").expect("SELECT length(n) FROM t", "1 200000")

@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
@@ -42,7 +41,7 @@ type world struct {
 }
 
 type process struct {
-	state *kv.Service
+	state *storagetest.Node
 	files *pagefile.Service
 }
 
@@ -61,7 +60,7 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	for _, id := range ids {
 		w.start(id)
 	}
-	w.must(w.node(ids[0]).state.Found(t.Context(), function))
+	w.must(w.node(ids[0]).state.Groups.Found(t.Context(), function))
 	return w
 }
 
@@ -174,7 +173,7 @@ func (w *world) must(err error) {
 // primary returns the group at the node that the Primary record names.
 func (w *world) primary() *replica.Group {
 	v := w.View()
-	return w.node(group.LatestPrimary(v, function).Node).state.Groups().ReplicaOf(v, function)
+	return w.node(group.LatestPrimary(v, function).Node).state.Groups.ReplicaOf(v, function)
 }
 
 func (w *world) awaitMembers(n int) {

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -51,7 +50,7 @@ func inWorld(t *testing.T, ids []perigee.NodeID, test func(*testing.T, *world)) 
 func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	w := &world{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*retention.Service{}}
 	w.Delay = func(_, _ perigee.NodeID) time.Duration { return time.Millisecond }
-	w.Configure = func(c *kv.Config) {
+	w.Configure = func(c *group.Config) {
 		c.Room = func() int64 {
 			room, _ := w.rooms.LoadOrStore(c.Self.ID, int64(math.MaxInt64))
 			return room.(int64)
