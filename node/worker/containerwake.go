@@ -155,7 +155,7 @@ func (r *Replicator) StartContainer(ctx context.Context, rev *perigee.Revision) 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if h := r.lookup(rev.ID); h != nil {
-		h.lastRequestUnixNanos.Store(time.Now().UnixNano())
+		h.recordRequest(time.Now())
 		h.reservedUntil = time.Now().Add(onDemandRevisionRetention)
 	}
 	return nil

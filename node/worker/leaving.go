@@ -18,7 +18,7 @@ func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.
 		return false
 	}
 
-	hasRequests := r.loadOf(h.rev.ID, h).InFlight > 0 || now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load())) < admissionLag
+	hasRequests := r.loadOf(h.rev.ID, h).InFlight > 0 || h.idleTime(now) < admissionLag
 	return hasRequests || (m.RunsAtPrimary() && r.groups.HasExcludedReplica(view, m.Name))
 }
 

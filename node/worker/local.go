@@ -312,7 +312,7 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 		}
 		res.Start, res.StartTook = edgeproxy.StartCold, time.Since(began)
 	}
-	l.replicator.idleStats.recordRequest(h, time.Now())
+	h.recordRequest(time.Now())
 	return res, h, nil
 }
 

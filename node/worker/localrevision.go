@@ -20,7 +20,6 @@ type localRevision struct {
 	transports           guestTransports // set only while the revision is loaded
 	secretVersions       string          // versions of the secrets that the guest was loaded with
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
-	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
 	server serverState
 
@@ -40,6 +39,13 @@ type localRevision struct {
 	reservedUntil time.Time // guarded by mu: a standby keeps the instance that it has started for a handover until this time
 	unneededSince time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
 	rollbackOnly  bool      // guarded by mu: kept only for rollbacks
+}
+
+func (h *localRevision) recordRequest(now time.Time) { h.lastRequestUnixNanos.Store(now.UnixNano()) }
+
+// idleTime returns the time since the last request.
+func (h *localRevision) idleTime(now time.Time) time.Duration {
+	return now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
 }
 
 // localRevisions is the set of revisions on this node. Lookups take no lock.

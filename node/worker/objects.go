@@ -53,7 +53,7 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	if err != nil {
 		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: fmt.Sprintf("%s cannot load the code of the Durable Object: %v", r.self().ID, err)}
 	}
-	r.idleStats.recordRequest(h, time.Now())
+	h.recordRequest(time.Now())
 	observe := o.Lease.Record
 	o.Lease.Record = func(u mailbox.Usage) error {
 		return errors.Join(recordInstance(l.usage, l.budgets, key, u), observe(u))

@@ -82,12 +82,6 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 		r.reloadIfSecretsChanged(view, rev, now)
 
-		// Load ahead of a likely request. A standby is exempt, because it may run only in place of the planned instance.
-		staysHeld := want.replicaState == perigee.Held && have == perigee.Held
-		if h := r.lookup(rev.ID); staysHeld && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
-			r.replicateInBackground(rev, perigee.Warm, now)
-		}
-
 		checksBundle := checkDisk && want.replicaState > perigee.Absent
 		if have < want.replicaState || (checksBundle && !r.store.HasRevision(rev)) {
 			r.replicateInBackground(rev, want.replicaState, now)

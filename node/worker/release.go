@@ -134,7 +134,6 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 	defer r.mu.Unlock()
 	r.bindings.secrets.dropStaleValues(view.Desired)
 	known := knownRevisions(view)
-	r.idleStats.dropRemovedFunctions(view.Desired.Functions)
 	r.canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
 		return known[id] || r.pendingDeploys[id].fn != nil || r.lookup(id) != nil
 	})
@@ -146,10 +145,10 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 	}
 }
 
-// unloadIfIdleLocked unloads a revision that was loaded on demand once further requests are unlikely. A revision kept
-// for rollbacks, or by a relieved standby, is unloaded after unloadGracePeriod. The caller holds mu.
+// unloadIfIdleLocked unloads a revision that was loaded on demand once it has been idle for placement.KeepIdle. A revision
+// kept for rollbacks, or by a relieved standby, is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
-	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
+	idle := h.idleTime(now)
 	busy := r.loadOf(id, h).InFlight > 0
 	if h.rev.Manifest.NeedsSandbox() { // an instance has its own idle time, and finishes its requests after Unload
 		busy = (!rollbackOnly && r.containers.Running(id)) || r.loadWaiters[id] > 0
@@ -161,7 +160,7 @@ func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision,
 	if rollbackOnly && idle < r.unloadDelay {
 		return
 	}
-	if !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	if !rollbackOnly && idle < placement.KeepIdle {
 		return
 	}
 	r.unloadLocked(id, h)

@@ -88,7 +88,6 @@ type Replicator struct {
 	lockedUploads     sync.Map // each bundle.Upload that a request is using
 	servedDifferences *semaphore.Weighted
 
-	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
 	splitMeter      splitMeter      // requests of traffic splits
 	transferLimiter transferLimiter // slice transfers to peers

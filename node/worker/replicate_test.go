@@ -185,33 +185,6 @@ func TestColdReplicaLoadsOnDemandAndUnloads(t *testing.T) {
 	}
 }
 
-// A function that is called once an hour is unloaded after each request and loaded again before the next is due. If
-// that request does not come, it is unloaded again.
-func TestFunctionCalledHourlyIsLoadedJustBeforeNextRequest(t *testing.T) {
-	s := newSingle(t)
-	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Warm: map[string]int{"fra": 0}}))
-	now := time.Now()
-	s.step(now)
-	for range 20 {
-		now = now.Add(time.Hour + 10*time.Second)
-		s.rep.idleStats.recordRequest(s.rep.lookup(rev.ID), now)
-	}
-	s.step(now.Add(time.Second))
-	s.want("asked a moment ago", rev.ID, perigee.Warm)
-	s.step(now.Add(time.Minute))
-	s.want("asked a minute ago", rev.ID, perigee.Held)
-	s.step(now.Add(30 * time.Minute))
-	s.want("not due yet", rev.ID, perigee.Held)
-	s.step(now.Add(56 * time.Minute))
-	s.want("due soon", rev.ID, perigee.Warm)
-	s.step(now.Add(62 * time.Minute))
-	s.want("late", rev.ID, perigee.Warm)
-	s.step(now.Add(70 * time.Minute))
-	s.want("it did not come", rev.ID, perigee.Held)
-	s.step(now.Add(71 * time.Minute))
-	s.want("it did not come", rev.ID, perigee.Held)
-}
-
 func isNotHere(err error) bool {
 	var hop *perigee.HopError
 	return errors.As(err, &hop) && hop.Code == perigee.RefusedNotHere

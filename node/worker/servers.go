@@ -79,7 +79,7 @@ func (r *Replicator) placeServers(view *perigee.View, serving map[*perigee.Funct
 		}
 
 		// Gateways with another View may still send requests here.
-		isUnused := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load())) >= r.unloadDelay
+		isUnused := h.idleTime(now) >= r.unloadDelay
 		switch {
 		case belongsHere:
 			r.startServer(fn, h, now)

@@ -17,18 +17,14 @@ const (
 	warmSimFunctionCount     = 1000 // popularity follows Zipf's law with exponent 1
 	maxLoadedFunctions       = warmSimFunctionCount / 5
 	warmSimRequestsPerSecond = 200.0 // total requests per second, spread evenly over the regions
-	unloadGracePeriod        = 10 * time.Second
 )
 
-// loadedFunctions tracks a node's loaded functions and their request history.
-type loadedFunctions struct {
-	lastRequest    map[int]time.Time // time of each loaded function's last request
-	idleHistograms map[int]*placement.Idle
-}
+// loadedFunctions has the time of the last request to each function that a node has loaded.
+type loadedFunctions map[int]time.Time
 
 // WarmShare simulates an hour of traffic and returns the fraction of requests with a warm start. Each node has
 // memory for a fifth of the functions. A request goes to the nearest warm replica, or else to the nearest
-// replica. Nodes unload functions based on their idle-time histograms, and evict the least recently used when
+// replica. Nodes unload a function that has been idle for placement.KeepIdle, and evict the least recently used when
 // memory is full. The initial deploy order is independent of popularity, and no policy keeps a function warm.
 func WarmShare(r *rand.Rand) (share float64, requests int) {
 	v := RandomCluster(r, warmSimNodeCount, 0)
@@ -42,10 +38,10 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 	fleet := placement.NewFleet(v)
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	end := now.Add(time.Hour)
-	pools := map[perigee.NodeID]*loadedFunctions{}
+	pools := map[perigee.NodeID]loadedFunctions{}
 	var entries []perigee.NodeID
 	for id := range v.Observed.Nodes {
-		pools[id] = &loadedFunctions{map[int]time.Time{}, map[int]*placement.Idle{}}
+		pools[id] = loadedFunctions{}
 		entries = append(entries, id)
 	}
 	slices.Sort(entries)
@@ -82,13 +78,13 @@ func WarmShare(r *rand.Rand) (share float64, requests int) {
 }
 
 // chooseReplica returns the nearest warm replica, or the nearest replica if none is warm.
-func chooseReplica(replicas []perigee.NodeID, i int, pools map[perigee.NodeID]*loadedFunctions, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
+func chooseReplica(replicas []perigee.NodeID, i int, pools map[perigee.NodeID]loadedFunctions, v *perigee.View, entry perigee.NodeID) (best perigee.NodeID, loaded bool) {
 	from, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[entry].Region)
 	var least time.Duration
 	for _, id := range replicas {
 		at, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[id].Region)
 		way := from.Point.EstimateRTT(at.Point)
-		_, has := pools[id].lastRequest[i]
+		_, has := pools[id][i]
 		if best == "" || (has && !loaded) || (has == loaded && way < least) {
 			best, least, loaded = id, way, has
 		}
@@ -97,31 +93,24 @@ func chooseReplica(replicas []perigee.NodeID, i int, pools map[perigee.NodeID]*l
 }
 
 // recordRequest records a request and evicts a function if necessary.
-func (p *loadedFunctions) recordRequest(i int, now time.Time) {
-	h := p.idleHistograms[i]
-	if h == nil {
-		h = &placement.Idle{}
-		p.idleHistograms[i] = h
-	}
-	if last, ok := p.lastRequest[i]; ok {
-		h.Add(now.Sub(last), 1)
-	} else if len(p.lastRequest) >= maxLoadedFunctions {
+func (p loadedFunctions) recordRequest(i int, now time.Time) {
+	if _, ok := p[i]; !ok && len(p) >= maxLoadedFunctions {
 		longest, at := time.Duration(-1), 0
-		for k, last := range p.lastRequest {
+		for k, last := range p {
 			if idle := now.Sub(last); idle > longest || (idle == longest && k < at) {
 				longest, at = idle, k
 			}
 		}
-		delete(p.lastRequest, at)
+		delete(p, at)
 	}
-	p.lastRequest[i] = now
+	p[i] = now
 }
 
-// unloadIdle unloads functions that are unlikely to be requested soon.
-func (p *loadedFunctions) unloadIdle(now time.Time) {
-	for i, last := range p.lastRequest {
-		if !p.idleHistograms[i].Loaded(now.Sub(last), unloadGracePeriod) {
-			delete(p.lastRequest, i)
+// unloadIdle unloads the functions that have had no recent request.
+func (p loadedFunctions) unloadIdle(now time.Time) {
+	for i, last := range p {
+		if now.Sub(last) >= placement.KeepIdle {
+			delete(p, i)
 		}
 	}
 }
