@@ -96,11 +96,7 @@ func (p *Proxy) mayKnowRoutes(view *perigee.View, fn *perigee.Function) bool {
 	if fn == nil || self == nil || view.Desired.Revoked[p.cfg.Self] {
 		return false
 	}
-	residency := fn.Policy().Residency
-	if len(residency) == 0 {
-		return true
-	}
-	_, ok := placement.Allowed(&perigee.Policy{Residency: residency}, self.NodeClaims, view.Desired.Regions)
+	_, ok := placement.WithinResidency(fn.Policy().Residency, self.NodeClaims, view.Desired.Regions)
 	return ok
 }
 

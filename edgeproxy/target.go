@@ -53,7 +53,7 @@ func (v *requestState) findExcludingResidencyRule(view *perigee.View) (rule stri
 	if !v.isTrigger() && v.privateTarget(view) == nil {
 		rule, _ = v.proxy.mayTerminateTLS(view, v.host)
 	} else if fn := view.Desired.Functions[v.targetFunction.Function]; fn != nil {
-		rule, _ = placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, v.proxy.ownCertificateClaims(view), view.Desired.Regions)
+		rule, _ = placement.WithinResidency(fn.Policy().Residency, v.proxy.ownCertificateClaims(view), view.Desired.Regions)
 	}
 	return rule
 }

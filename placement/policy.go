@@ -22,6 +22,15 @@ func Allowed(p *perigee.Policy, n perigee.NodeClaims, regions *perigee.Regions) 
 	return r.formatRule(ex), ex == notExcluded
 }
 
+// WithinResidency is like Allowed, but checks only a residency, which binds a function's requests, logs and keys on nodes
+// that do not run it. An empty residency allows every node.
+func WithinResidency(residency []string, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
+	if len(residency) == 0 {
+		return "", true
+	}
+	return Allowed(&perigee.Policy{Residency: residency}, n, regions)
+}
+
 // RecentlyAllowed reports whether rules that were replaced within perigee.RuleChangeGrace permitted a function on node n.
 // Such a node may finish the work that it has.
 func RecentlyAllowed(v *perigee.View, function string, n perigee.NodeClaims, now time.Time) bool {

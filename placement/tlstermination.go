@@ -17,27 +17,18 @@ import (
 func Terminates(d *perigee.Desired, host string, n perigee.NodeClaims) (rule string, ok bool) {
 	if strings.HasPrefix(host, "*.") {
 		for _, fn := range d.FunctionsAt(host) {
-			if rule, ok := checkResidency(d, fn, n); !ok {
+			if rule, ok := WithinResidency(fn.Policy().Residency, n, d.Regions); !ok {
 				return rule, false
 			}
 		}
 		return "", true
 	}
 	for fn := range d.At(host) {
-		if rule, ok := checkResidency(d, fn, n); !ok {
+		if rule, ok := WithinResidency(fn.Policy().Residency, n, d.Regions); !ok {
 			return rule, false
 		}
 	}
 	return "", true
-}
-
-// checkResidency is like Allowed, but checks only the residency rule.
-func checkResidency(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) (rule string, ok bool) {
-	list := fn.Policy().Residency
-	if len(list) == 0 {
-		return "", true
-	}
-	return Allowed(&perigee.Policy{Residency: list}, n, d.Regions)
 }
 
 // Terminators returns the other routable gateways that may terminate TLS for a host, nearest to from first. rtt returns

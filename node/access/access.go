@@ -56,7 +56,7 @@ func (c *Checker) CheckResidency(function string) error {
 	if fn == nil {
 		return nil
 	}
-	if rule, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, c.Claims(), d.Regions); !ok {
+	if rule, ok := placement.WithinResidency(fn.Policy().Residency, c.Claims(), d.Regions); !ok {
 		return fmt.Errorf("node %s is outside the residency of %s (%s): run this command on a node inside it, or use a context from `perigee login`", c.Claims().ID, function, rule)
 	}
 	return nil

@@ -82,7 +82,7 @@ func resultsFor(peer perigee.NodeClaims, d *perigee.Desired, function string, re
 	if fn == nil || d.Revoked[peer.ID] {
 		return nil
 	}
-	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, peer, d.Regions); !ok {
+	if _, ok := placement.WithinResidency(fn.Policy().Residency, peer, d.Regions); !ok {
 		return nil
 	}
 	return read(function)

@@ -94,7 +94,7 @@ func (api *Startups) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
 // localStartup describes the startup on this node. The advice names the paths of requests, so it stays in the residency.
 func (api *Startups) localStartup(ctx context.Context, fn *perigee.Function, asker perigee.NodeClaims, measure bool) (s admin.Startup, err error) {
 	s.Warning = api.Runtime.StartWarning(fn.Live.ID)
-	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, asker, api.View().Desired.Regions); ok {
+	if _, ok := placement.WithinResidency(fn.Policy().Residency, asker, api.View().Desired.Regions); ok {
 		s.Advice, err = api.Runtime.WarmAdvice(ctx, fn.Live.ID, measure)
 	}
 	return s, err

@@ -383,7 +383,7 @@ func inResidency(v *perigee.View, fn *perigee.Function, id perigee.NodeID) bool 
 	if n == nil || v.Desired.Revoked[id] {
 		return false
 	}
-	_, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, n.NodeClaims, v.Desired.Regions)
+	_, ok := placement.WithinResidency(fn.Policy().Residency, n.NodeClaims, v.Desired.Regions)
 	return ok
 }
 

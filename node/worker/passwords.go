@@ -171,7 +171,7 @@ func passwordForGateway(d *perigee.Desired, id secretVersionID, node perigee.Nod
 
 	usesIt := func(rev *perigee.Revision) bool { return rev.Manifest.PasswordSecret == id.name }
 	for _, fn := range d.SecretUsers(id.function) {
-		_, inResidency := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, node, d.Regions)
+		_, inResidency := placement.WithinResidency(fn.Policy().Residency, node, d.Regions)
 		if inResidency && (usesIt(fn.Live) || slices.ContainsFunc(fn.Kept, usesIt)) {
 			return secret
 		}

@@ -125,10 +125,9 @@ func (v *visit) refreshInterval() time.Duration {
 // nodeInsideResidency returns a node through which a function's logs and requests may pass, or "" if the shared
 // connection will do. If no such node is up, the shared connection's refusal names the rule.
 func (v *visit) nodeInsideResidency(fn *perigee.Function) perigee.NodeID {
-	policy := &perigee.Policy{Residency: fn.Policy().Residency}
 	var found perigee.NodeID
 	for _, n := range v.Nodes {
-		if _, ok := placement.Allowed(policy, n.NodeClaims, v.catalogue); ok && n.Self {
+		if _, ok := placement.WithinResidency(fn.Policy().Residency, n.NodeClaims, v.catalogue); ok && n.Self {
 			return ""
 		} else if ok && n.State == perigee.NodeAlive {
 			found = cmp.Or(found, n.ID)

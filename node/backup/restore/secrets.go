@@ -74,7 +74,7 @@ func (s *Source) mayOpen(secret backup.Secret) bool {
 			return s.CheckMachine(fn.Name) != nil
 		}
 		p, regions := s.Rules(fn.Name)
-		_, ok := placement.Allowed(&perigee.Policy{Residency: p.Residency}, s.Machine.Claims, regions)
+		_, ok := placement.WithinResidency(p.Residency, s.Machine.Claims, regions)
 		return !ok
 	})
 }

@@ -29,8 +29,8 @@ func ForReceiver(v *perigee.View, problems []admin.Problem, receiver *perigee.Fu
 		}
 		p.Functions = slices.DeleteFunc(p.Functions, func(name string) bool { return name == receiver.Name })
 
-		out = append(out, confine(v, p, func(residency *perigee.Policy) bool {
-			return placement.Loosens(receiver.Policy(), residency, v.Desired.Regions) == ""
+		out = append(out, confine(v, p, func(residency []string) bool {
+			return placement.Loosens(receiver.Policy(), &perigee.Policy{Residency: residency}, v.Desired.Regions) == ""
 		}))
 	}
 	return out
@@ -42,23 +42,23 @@ func ForNode(v *perigee.View, problems []admin.Problem, node perigee.NodeClaims)
 	for i, p := range problems {
 		// A node that does not know the kind would pass its message on to any function that receives problem events.
 		wouldLeak := peer != nil && feature.Predates(peer, feature.Feature(admin.DescribeProblem(string(p.Kind)).Level))
-		problems[i] = confine(v, p, func(residency *perigee.Policy) bool {
-			_, ok := placement.Allowed(residency, node, v.Desired.Regions)
-			return ok && (!wouldLeak || len(residency.Residency) == 0)
+		problems[i] = confine(v, p, func(residency []string) bool {
+			_, ok := placement.WithinResidency(residency, node, v.Desired.Regions)
+			return ok && (!wouldLeak || len(residency) == 0)
 		})
 	}
 	return problems
 }
 
 // confine replaces a message that quotes a function, unless its reader is within every residency of that function.
-func confine(v *perigee.View, p admin.Problem, isWithin func(residency *perigee.Policy) bool) admin.Problem {
+func confine(v *perigee.View, p admin.Problem, isWithin func(residency []string) bool) admin.Problem {
 	if !admin.DescribeProblem(string(p.Kind)).QuotesGuest {
 		return p
 	}
 
 	for _, name := range p.Functions {
 		fn := v.Desired.Functions[name] // the residency of a removed function is unknown
-		if fn == nil || slices.ContainsFunc(residencies(v, fn), func(r *perigee.Policy) bool { return !isWithin(r) }) {
+		if fn == nil || slices.ContainsFunc(residencies(v, fn), func(r []string) bool { return !isWithin(r) }) {
 			p.Message = fmt.Sprintf("function %s has the problem %s, whose details must stay within its residency: see `perigee logs %[1]s`", name, p.Kind)
 			p.Command, _, _ = strings.Cut(p.Command, pathFlag)
 			break
@@ -68,11 +68,11 @@ func confine(v *perigee.View, p admin.Problem, isWithin func(residency *perigee.
 }
 
 // residencies returns the residency of a function, and the jurisdictions of its objects.
-func residencies(v *perigee.View, fn *perigee.Function) []*perigee.Policy {
-	list := []*perigee.Policy{{Residency: fn.Policy().Residency}}
+func residencies(v *perigee.View, fn *perigee.Function) [][]string {
+	list := [][]string{fn.Policy().Residency}
 	for _, cell := range group.Cells(v, fn.Name) {
 		if j := cell.Key.Jurisdiction(); j != objectid.Anywhere {
-			list = append(list, &perigee.Policy{Residency: []string{j.Group()}})
+			list = append(list, []string{j.Group()})
 		}
 	}
 	return list

@@ -136,10 +136,9 @@ func certificateLifetime(d *perigee.Domain) time.Duration {
 }
 
 func hasIssuerFor(v *perigee.View, fn *perigee.Function) bool {
-	residency := &perigee.Policy{Residency: fn.Policy().Residency}
 	for id, p := range v.Observed.Nodes {
 		isUp := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
-		_, isAllowed := placement.Allowed(residency, p.NodeClaims, v.Desired.Regions)
+		_, isAllowed := placement.WithinResidency(fn.Policy().Residency, p.NodeClaims, v.Desired.Regions)
 		if isUp && isAllowed && p.HasRole(perigee.RoleIssuer) && !v.Desired.Revoked[id] {
 			return true
 		}

@@ -191,13 +191,8 @@ func (c *residencyCheck) allows(r *request) bool {
 
 // excludingRule returns the residency rule that keeps a function's requests away from a node, or "".
 func excludingRule(d *perigee.Desired, fn *perigee.Function, n perigee.NodeClaims) string {
-	if len(fn.Policy().Residency) == 0 {
-		return ""
-	}
-	if rule, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, n, d.Regions); !ok {
-		return rule
-	}
-	return ""
+	rule, _ := placement.WithinResidency(fn.Policy().Residency, n, d.Regions)
+	return rule
 }
 
 // scope returns a check of whether a key may see a function. The check is not safe for concurrent use.

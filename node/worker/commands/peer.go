@@ -48,7 +48,7 @@ func Reply(w http.ResponseWriter, s command.Status, err error) {
 // residency under which the command started, and the current one.
 func MayRead(d *perigee.Desired, function string, reader perigee.NodeClaims) func(residency []string) bool {
 	inside := func(residency []string) bool {
-		_, ok := placement.Allowed(&perigee.Policy{Residency: residency}, reader, d.Regions)
+		_, ok := placement.WithinResidency(residency, reader, d.Regions)
 		return ok
 	}
 	return func(residency []string) bool {
