@@ -92,7 +92,7 @@ func (n *Node) gatewayStatus() perigee.GatewayStatus {
 
 // probeAsVisitor probes other name servers and gateways until ctx is canceled.
 func (n *Node) probeAsVisitor(ctx context.Context) error {
-	p := ingress.Prober{
+	p := probe.Prober{
 		View:    n.View,
 		Probe:   probe.Client{Cluster: n.View().Desired.Cluster}.Probe,
 		Resolve: resolvePublicHost,
@@ -118,9 +118,9 @@ func resolvePublicHost(ctx context.Context, host string) (addrs []netip.Addr) {
 
 // checkGateways checks the public addresses of other gateways until ctx is canceled.
 func (n *Node) checkGateways(ctx context.Context) error {
-	c := ingress.Checker{
+	c := probe.Checker{
 		View:  n.View,
-		Probe: ingress.Probe,
+		Probe: probe.Handshake,
 		Publish: func(checks map[string]string) {
 			n.gossip.SetRow(func(r *perigee.Row) { r.Checks = checks })
 		},

@@ -4,7 +4,7 @@
 //
 // A node cannot see a firewall in front of its own port. Other nodes therefore check each address, and gossip their
 // results in perigee.Row.Checks. DNS omits an address that fails. The stricter probes in perigee.Row.Probes only feed
-// `perigee status`. Checker.Run and Prober.Run own the goroutines.
+// `perigee status`. This package assigns the work and counts the results, and package probe does the I/O.
 package ingress
 
 import (

@@ -1,19 +1,10 @@
 package ingress
 
 import (
-	"context"
-	"crypto/tls"
 	"fmt"
-	"io"
-	"log"
-	"net"
-	"net/http/httptest"
 	"net/netip"
-	"os"
 	"slices"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -40,7 +31,7 @@ func TestEachPublicAddressIsProbedByThreeNodesInOtherRegions(t *testing.T) {
 	v.Observed.Nodes["sao-1"].State = perigee.NodeDead
 	checkers := map[netip.AddrPort][]perigee.NodeID{}
 	for id := range v.Observed.Nodes {
-		for _, addr := range assignedAddrs(v, id) {
+		for _, addr := range AssignedAddrs(v, id) {
 			checkers[addr] = append(checkers[addr], id)
 		}
 	}
@@ -52,7 +43,7 @@ func TestEachPublicAddressIsProbedByThreeNodesInOtherRegions(t *testing.T) {
 		}
 	}
 	v.Observed.Nodes["fra-1"].DNS = ""
-	if got := assignedAddrs(v, "wdc-1"); got != nil {
+	if got := AssignedAddrs(v, "wdc-1"); got != nil {
 		t.Errorf("without a name server, wdc-1 checks %v", got)
 	}
 }
@@ -61,36 +52,12 @@ func TestIPv6AddressIsProbedByNodesWithIPv6(t *testing.T) {
 	v := viewOf("fra-1", "wdc-1", "syd-1")
 	fra := netip.MustParseAddrPort("[2001:db8::1]:443")
 	v.Observed.Nodes["fra-1"].Public = []netip.AddrPort{fra}
-	if !slices.Contains(assignedAddrs(v, "syd-1"), fra) {
+	if !slices.Contains(AssignedAddrs(v, "syd-1"), fra) {
 		t.Error("no other node has IPv6, but syd-1 does not try")
 	}
 	v.Observed.Nodes["wdc-1"].Public = []netip.AddrPort{netip.MustParseAddrPort("[2001:db8::2]:443")}
-	if slices.Contains(assignedAddrs(v, "syd-1"), fra) || !slices.Contains(assignedAddrs(v, "wdc-1"), fra) {
+	if slices.Contains(AssignedAddrs(v, "syd-1"), fra) || !slices.Contains(AssignedAddrs(v, "wdc-1"), fra) {
 		t.Error("wdc-1 has IPv6, but is not the only checker")
-	}
-}
-
-func TestReachabilityChangesOnlyAfterTwoEqualProbeResults(t *testing.T) {
-	v := viewOf("fra-1", "syd-1")
-	var result error
-	c := Checker{
-		View:    func() *perigee.View { return v },
-		Probe:   func(context.Context, netip.AddrPort) error { return result },
-		Publish: func(checks map[string]string) { v.Observed.Nodes["fra-1"].Checks = checks },
-	}
-	timeout := os.ErrDeadlineExceeded
-	for i, step := range []struct {
-		result  error
-		failing bool
-	}{
-		{timeout, false}, {nil, false}, {timeout, false}, {timeout, true}, {nil, true}, {timeout, true}, {nil, true}, {nil, false},
-		{syscall.ENETUNREACH, false}, {syscall.ENETUNREACH, false}, // the checker lacks this IP version
-	} {
-		result = step.result
-		c.checkAll(t.Context())
-		if got := Failing(v); (len(got) > 0) != step.failing {
-			t.Errorf("step %d: %v", i, got)
-		}
 	}
 }
 
@@ -112,37 +79,6 @@ func TestAddressIsUnreachableOnlyIfMostRunningCheckersAgree(t *testing.T) {
 	expect("map[192.0.2.1:443:[tok-1: timeout wdc-1: timeout]]")
 	v.Observed.Nodes["tok-1"].State = perigee.NodeDead
 	expect("map[]")
-}
-
-func TestProbeSucceedsOnlyIfServerRespondsWithTLS(t *testing.T) {
-	probe := func(l net.Listener, within time.Duration) string {
-		ctx, cancel := context.WithTimeout(t.Context(), within)
-		defer cancel()
-		return describeFailure(Probe(ctx, netip.MustParseAddrPort(l.Addr().String())))
-	}
-	rejectName := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return &tls.Config{}, nil }}
-	for what, config := range map[string]*tls.Config{"a gateway": rejectName, "a load balancer with a certificate": nil} {
-		s := httptest.NewUnstartedServer(nil)
-		s.TLS, s.Config.ErrorLog = config, log.New(io.Discard, "", 0)
-		s.StartTLS()
-		if got := probe(s.Listener, time.Minute); got != "" {
-			t.Errorf("%s: %s", what, got)
-		}
-		s.Close()
-	}
-	plain := httptest.NewServer(nil)
-	defer plain.Close()
-	if got := probe(plain.Listener, time.Minute); got != "no TLS response" {
-		t.Errorf("a server without TLS: %q", got)
-	}
-	stuck, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stuck.Close()
-	if got := probe(stuck, 50*time.Millisecond); got != "timeout" {
-		t.Errorf("a port that nobody serves: %q", got)
-	}
 }
 
 func TestWildcardCertificateNeedsANameServerThatAsksForIt(t *testing.T) {

@@ -41,7 +41,8 @@ type Target struct {
 	Addrs   []netip.AddrPort // at least one; the service works if it responds at any of them
 }
 
-func (t Target) key() string { return fmt.Sprint(t.Node.ID, " ", t.Service, " ", t.Addrs[0]) }
+// Key returns the target's key in perigee.Row.Probes.
+func (t Target) Key() string { return fmt.Sprint(t.Node.ID, " ", t.Service, " ", t.Addrs[0]) }
 
 // targets returns the services that visitors may depend on. Their probes only feed `perigee status`, and do not change
 // DNS answers. A proxy or a router may refuse a node's request and still serve visitors.
@@ -125,9 +126,9 @@ func delegableAddrs(p *perigee.Peer) (out []netip.AddrPort) {
 	return []netip.AddrPort{listener}
 }
 
-// name returns the zone or the host to ask a target for, or "" if it serves none. One host stands for all, so the
+// Name returns the zone or the host to ask a target for, or "" if it serves none. One host stands for all, so the
 // number of probes does not grow with the number of hosts.
-func (t Target) name(v *perigee.View) string {
+func (t Target) Name(v *perigee.View) string {
 	if t.Service.IsDNS() {
 		return slices.Min(slices.Collect(maps.Keys(t.Node.Zones)))
 	}

@@ -1,6 +1,6 @@
-// Package probe sends the DNS queries and HTTP requests with which nodes check each other as visitors would. Package
-// ingress decides who probes what. A probe contacts only the address that it is given: it resolves no name, uses no
-// proxy and follows no redirect.
+// Package probe sends the TLS handshakes, DNS queries and HTTP requests with which nodes check each other as visitors
+// would. Package ingress decides who probes what. A probe contacts only the address that it is given: it resolves no
+// name, uses no proxy and follows no redirect. Checker.Run and Prober.Run own the goroutines.
 package probe
 
 import (
@@ -26,9 +26,9 @@ const (
 	queryTimeout   = 3 * time.Second
 	maxHeaderBytes = 64 << 10
 
-	errOtherServer      = ingress.WrongResponse("another server responds")
-	errNotAuthoritative = ingress.WrongResponse("no authoritative answer")
-	errNoResponse       = ingress.WrongResponse("no valid response")
+	errOtherServer      = wrongResponse("another server responds")
+	errNotAuthoritative = wrongResponse("no authoritative answer")
+	errNoResponse       = wrongResponse("no valid response")
 )
 
 // Client probes the members of one cluster.

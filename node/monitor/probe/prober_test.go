@@ -1,16 +1,16 @@
-package ingress
+package probe
 
 import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
 // probeTwice routes 1,000 hosts, and lets every node probe twice. The probes whose "SERVICE IP:PORT" starts with
@@ -31,10 +31,10 @@ func probeTwice(t *testing.T, v *perigee.View, broken string) int32 {
 		p := Prober{
 			View:    func() *perigee.View { return v },
 			Publish: func(probes map[string]string) { node.Probes = probes },
-			Probe: func(_ context.Context, s Service, addr netip.AddrPort, _ string) error {
+			Probe: func(_ context.Context, s ingress.Service, addr netip.AddrPort, _ string) error {
 				count.Add(1)
 				if strings.HasPrefix(fmt.Sprint(s, " ", addr), broken) {
-					return WrongResponse("wrong")
+					return wrongResponse("wrong")
 				}
 				return nil
 			},
@@ -46,8 +46,9 @@ func probeTwice(t *testing.T, v *perigee.View, broken string) int32 {
 }
 
 func TestNumberOfProbesDoesNotDependOnHosts(t *testing.T) {
+	const checkersPerAddress = 3
 	const rounds, targets = 2, 5 + 2 // five gateways, and a name server over UDP and TCP
-	if got := probeTwice(t, viewOf("fra-1", "wdc-1", "syd-1", "tok-1", "sao-1"), "nothing"); got != rounds*targets*checkersPerAddress {
+	if got := probeTwice(t, clusterOf("fra-1", "wdc-1", "syd-1", "tok-1", "sao-1"), "nothing"); got != rounds*targets*checkersPerAddress {
 		t.Errorf("%d probes", got)
 	}
 }
@@ -73,30 +74,30 @@ func TestFailedProbesAreReportedWithoutChangingDNS(t *testing.T) {
 		{"port 80 on no node", "http ", "", func(_, _ peer) {}},
 		{"UDP blocked", "http3", "wdc-1 http3", func(_, wdc peer) { wdc.Gateway.HTTP3 = true }},
 	} {
-		v := viewOf("fra-1", "wdc-1")
+		v := clusterOf("fra-1", "wdc-1")
 		test.change(v.Observed.Nodes["fra-1"], v.Observed.Nodes["wdc-1"])
 		probeTwice(t, v, test.broken)
 
 		got := ""
-		for _, f := range Failures(v) {
+		for _, f := range ingress.Failures(v) {
 			got += fmt.Sprint(f.Node.ID, " ", f.Service)
 			if f.Doubtful {
 				got += "?"
 			}
 		}
-		if got != test.want || len(Failing(v)) > 0 {
-			t.Errorf("%s: reported %q, want %q; omitted from DNS: %v", test.name, got, test.want, Failing(v))
+		if got != test.want || len(ingress.Failing(v)) > 0 {
+			t.Errorf("%s: reported %q, want %q; omitted from DNS: %v", test.name, got, test.want, ingress.Failing(v))
 		}
 	}
 }
 
 func TestOneProberWithBrokenPathIsOutvoted(t *testing.T) {
-	v := viewOf("fra-1", "wdc-1", "syd-1")
+	v := clusterOf("fra-1", "wdc-1", "syd-1")
 	probeTwice(t, v, "nothing")
 	for key := range v.Observed.Nodes["syd-1"].Probes {
 		v.Observed.Nodes["syd-1"].Probes[key] = "timeout"
 	}
-	if got := Failures(v); len(got) > 0 {
+	if got := ingress.Failures(v); len(got) > 0 {
 		t.Error(got)
 	}
 }
@@ -114,7 +115,7 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		{"blocked in a private network", true, false, "warning", func(wdc peer) { wdc.Addr = private }},
 		{"blocked behind NAT", true, false, "warning", func(wdc peer) { wdc.Region, wdc.Gateway.Translated = "fra", true }},
 		{"never opened", false, true, "warning", func(peer) {}},
-		{"declared", false, false, "warning", func(wdc peer) { wdc.Public = GatewayAddrs(wdc) }},
+		{"declared", false, false, "warning", func(wdc peer) { wdc.Public = ingress.GatewayAddrs(wdc) }},
 		{"firewalled worker", false, false, "hint", func(peer) {}},
 		{"restricted to its proxy", true, false, "hint", func(wdc peer) { wdc.Gateway.Proxied = true }},
 		{"behind a load balancer", false, false, "", func(wdc peer) { wdc.Gateway.Proxied = true }},
@@ -124,7 +125,7 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		{"listener in another network", true, false, "", func(wdc peer) { wdc.HTTPS = "192.168.1.2:443" }},
 		{"development", true, false, "", func(wdc peer) { wdc.HTTPS, wdc.Addr = "127.0.0.1:8443", netip.MustParseAddrPort("127.0.0.1:1") }},
 	} {
-		v := viewOf("fra-1", "wdc-1")
+		v := clusterOf("fra-1", "wdc-1")
 		fra, wdc := v.Observed.Nodes["fra-1"], v.Observed.Nodes["wdc-1"]
 		fra.DNS, fra.Zones = "", nil
 		shop := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "shop"}}}
@@ -135,8 +136,8 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		p := Prober{
 			View:    func() *perigee.View { return v },
 			Publish: func(probes map[string]string) { fra.Probes = probes },
-			Probe: func(_ context.Context, _ Service, addr netip.AddrPort, _ string) error {
-				if !open && slices.Contains(publicAddrs(wdc, wdc.HTTPS), addr) {
+			Probe: func(_ context.Context, _ ingress.Service, addr netip.AddrPort, _ string) error {
+				if !open && addr.Addr() != fra.Addr.Addr() {
 					return context.DeadlineExceeded
 				}
 				return nil
@@ -158,7 +159,7 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 		p.probeAll(t.Context())
 
 		got := ""
-		for _, f := range Failures(v) {
+		for _, f := range ingress.Failures(v) {
 			if f.Doubtful || f.MaybeUnused {
 				got += "hint"
 			} else {
@@ -172,7 +173,7 @@ func TestGatewaysAreProbedWithAnyDNSProvider(t *testing.T) {
 }
 
 func TestWorkingGatewaysAreProbedRarelyWithoutNameServer(t *testing.T) {
-	v := viewOf("fra-1", "wdc-1")
+	v := clusterOf("fra-1", "wdc-1")
 	fra := v.Observed.Nodes["fra-1"]
 	fra.DNS, fra.Zones = "", nil
 	shop := &perigee.Function{Name: "shop", Live: &perigee.Revision{Manifest: perigee.Manifest{Name: "shop"}}}
@@ -183,7 +184,7 @@ func TestWorkingGatewaysAreProbedRarelyWithoutNameServer(t *testing.T) {
 	p := Prober{
 		View:    func() *perigee.View { return v },
 		Publish: func(results map[string]string) { fra.Probes = results },
-		Probe: func(context.Context, Service, netip.AddrPort, string) error {
+		Probe: func(context.Context, ingress.Service, netip.AddrPort, string) error {
 			probes.Add(1)
 			return failure
 		},
@@ -204,12 +205,12 @@ func TestWorkingGatewaysAreProbedRarelyWithoutNameServer(t *testing.T) {
 		runFor(time.Duration(wait) * probeInterval)
 		failure = context.DeadlineExceeded
 		runFor(90 * time.Second)
-		if len(Failures(v)) == 0 {
+		if len(ingress.Failures(v)) == 0 {
 			t.Error("a blocked gateway is not reported after 90 seconds")
 		}
 		failure = nil
 		runFor(20 * time.Second)
-		if len(Failures(v)) != 0 {
+		if len(ingress.Failures(v)) != 0 {
 			t.Error("a repaired gateway is still reported after 20 seconds")
 		}
 	}
