@@ -66,11 +66,9 @@ type Config struct {
 	// spares the primary a round trip to a majority. It may be nil, and must return within milliseconds.
 	Vote func(ctx context.Context, function string) string
 
-	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
-	// not block, and may be nil.
-	CountSplit func(s *placement.Split, toCandidate, failed bool)
-	// CountSplitClient, if set, is called instead of CountSplit. It also gets the key that identifies the client.
-	CountSplitClient func(s *placement.Split, client string, toCandidate, failed bool)
+	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split, and the key
+	// that identifies its client. It must not block, and may be nil.
+	CountSplit func(s *placement.Split, client string, toCandidate, failed bool)
 
 	// LoadOf returns the load that a peer reported at the end of a response, after the body has been read. If it is
 	// nil, only the load returned by RoundTrip is used.

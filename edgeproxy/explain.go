@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"time"
 
@@ -19,19 +18,11 @@ import (
 // SteeringOptions holds a client's steering options. Each is a region, a region group, or empty.
 type SteeringOptions struct{ Prefer, Force string }
 
-// Explain reports how this node would route a request for fn right now, using the same logic and data as a real
+// ExplainHTTP reports how this node would route a request for fn right now, using the same logic and data as a real
 // request. caller is the client's region and defaults to this node's. If the steering options would be rejected, the
 // error has the message that the client would get.
-func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks SteeringOptions) (placement.RouteReport, error) {
-	return p.ExplainRequest(fn, caller, asks, http.MethodGet, "/")
-}
-
-// ExplainRequest is like Explain for a request with the given method and path.
-func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, method, path string) (placement.RouteReport, error) {
-	return p.ExplainHTTP(fn, caller, asks, &http.Request{Method: method, URL: &url.URL{Path: path}})
-}
-
-// ExplainHTTP is like Explain for a request with the method, URL, headers and RemoteAddr of r. The last may be empty.
+//
+// It uses the method, URL, headers and RemoteAddr of r. The last may be empty.
 func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks SteeringOptions, r *http.Request) (placement.RouteReport, error) {
 	v, pr := p.requestToExplain(fn, caller, asks, r)
 	if pr != nil {

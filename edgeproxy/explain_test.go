@@ -52,7 +52,7 @@ func TestReceiptNamesNodeAndReasonThatExplainPredicts(t *testing.T) {
 				wish.Prefer = regions[rng.IntN(len(regions))]
 				target = "/?perigee-prefer=" + wish.Prefer
 			}
-			e, err := p.Explain(fn, "", wish)
+			e, err := p.ExplainHTTP(fn, "", wish, request("GET", "/", nil))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -110,7 +110,7 @@ func TestExplainFollowsAComparisonAndTheEjectionOfOneRoute(t *testing.T) {
 		p := newProxy(t, w, "fra-1", local, newHops().on("wdc-1", answers("wdc")), withoutLog)
 		for i := range 400 {
 			if i == 3 {
-				e, _ := p.ExplainRequest(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, "GET", "/invoice/0")
+				e, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, request("GET", "/invoice/0", nil))
 				equal(t, "likeliest node in the comparison", e.Candidates[0].Node, "wdc-1")
 				equal(t, "its share", e.Candidates[0].Score.Chance, 7.0/8)
 				equal(t, "notes", len(e.Notes), 2)

@@ -43,7 +43,7 @@ func TestRequestsAvoidFailingLocalReplicaUntilItRecovers(t *testing.T) {
 		if got := sendFor(p, 30*time.Second, nil); got[500] > 30 {
 			t.Errorf("responses by status: %v", got)
 		}
-		report, _ := p.Explain(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{})
+		report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", SteeringOptions{}, request("GET", "/", nil))
 		if len(report.Ejected) != 1 || report.Ejected[0].Node != "fra-1" || !strings.Contains(report.Ejected[0].Cause, "status 500") {
 			t.Errorf("the explanation lists %+v as ejected", report.Ejected)
 		}

@@ -146,11 +146,11 @@ func TestExplainNamesThePrimaryOfASingleInstance(t *testing.T) {
 	w.change(func(m *perigee.Manifest) { m.Isolation = "single" })
 	p := newProxy(t, w, "syd-1", newLocal(nil), newHops(), withoutLog)
 	fn := w.view.Load().Desired.Functions["hello"]
-	if report, _ := p.Explain(fn, "", SteeringOptions{}); report.Refusal == nil || len(report.Candidates) > 0 {
+	if report, _ := p.ExplainHTTP(fn, "", SteeringOptions{}, request("GET", "/", nil)); report.Refusal == nil || len(report.Candidates) > 0 {
 		t.Errorf("without a primary: %+v", report)
 	}
 	w.setPrimary("fra-1")
-	if report, _ := p.Explain(fn, "", SteeringOptions{}); len(report.Candidates) != 1 || report.Candidates[0].Node != "fra-1" {
+	if report, _ := p.ExplainHTTP(fn, "", SteeringOptions{}, request("GET", "/", nil)); len(report.Candidates) != 1 || report.Candidates[0].Node != "fra-1" {
 		t.Errorf("with the primary on fra-1: %+v", report)
 	}
 }

@@ -107,12 +107,9 @@ func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error 
 
 	result := v.classify(err)
 	failed := result.IsFailure() || (result == reqctx.Abandoned && v.outlastedTimeout())
-	switch cfg := &v.proxy.cfg; {
-	case result.ClientLeft() && !failed:
-	case cfg.CountSplitClient != nil:
-		cfg.CountSplitClient(v.split, v.splitClient(v.split.Key), v.onCandidate(), failed)
-	case cfg.CountSplit != nil:
-		cfg.CountSplit(v.split, v.onCandidate(), failed)
+	counts := failed || !result.ClientLeft()
+	if count := v.proxy.cfg.CountSplit; counts && count != nil {
+		count(v.split, v.splitClient(v.split.Key), v.onCandidate(), failed)
 	}
 	return err
 }

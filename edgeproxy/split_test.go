@@ -62,7 +62,7 @@ func splitProxy(t testing.TB, w *world, self string, l *revisionLocal) *Proxy {
 		cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
 			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1"}})
 		}
-		cfg.CountSplit = func(_ *placement.Split, toCandidate, failed bool) {
+		cfg.CountSplit = func(_ *placement.Split, _ string, toCandidate, failed bool) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			side := &l.counts.Live

@@ -135,7 +135,7 @@ func (c *Core) appliedDeployments(name string, before, l *functionState, auth *a
 	return list
 }
 
-// writtenByRestore recognizes the records of BackupMetadata.RollBack, whose timestamp directly follows that of their epoch's genesis.
+// writtenByRestore recognizes the records of BackupMetadata.Redeploy, whose timestamp directly follows that of their epoch's genesis.
 func (c *Core) writtenByRestore(rec *record.Record) bool {
 	if rec.Epoch < 2 || int(rec.Epoch) > len(c.parser.epochs) {
 		return false

@@ -125,14 +125,8 @@ func (p *BackupMetadata) Person(id perigee.KeyID) (User, bool) {
 // excluded, because other nodes would not accept them.
 func (p *BackupMetadata) Until() record.HLC { return p.latestTimestamp }
 
-// RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
-// current placement. It skips the stages of a rollout, in which the replaced revision would serve. It takes effect in Continue.
-func (p *BackupMetadata) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
-	return p.Redeploy(genesis, operator, function, to, rolloutAllAtOnce, nil)
-}
-
-// Redeploy is RollBack with a choice of rollout, and with a placement override unless that is nil. Two calls for one
-// function conflict. It is internal to Perigee.
+// Redeploy makes a revision of a function live in the new epoch started by genesis. It keeps the function's current
+// placement if override is nil. It takes effect in Continue. Two calls for one function conflict.
 func (p *BackupMetadata) Redeploy(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID, rollout string, override *perigee.Policy) error {
 	first, err := record.Decode(genesis)
 	if err != nil {

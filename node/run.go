@@ -78,7 +78,7 @@ func (n *Node) Run(ctx context.Context) error {
 	diskSpeed := start("disk speed", n.measureDisk)
 	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run) // probes the latency to near targets
 	scale := start("scale", func(ctx context.Context) error {
-		return worker.ScaleWithHistory(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
+		return worker.Scale(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
 	})
 	geo := start("geo", n.geoLocator.Run)
 	traffic := start("traffic", n.traffic.Run)

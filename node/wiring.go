@@ -432,7 +432,7 @@ func (n *Node) initGateway() error {
 		Local:              n.withWebhookGate(local),
 		WarmUp:             local.WarmUp,
 		Split:              n.rollouts.SplitOf,
-		CountSplitClient:   n.replicator.CountSplitClientRequest,
+		CountSplit:         n.replicator.CountSplitRequest,
 		ClassCost:          n.routeProfiles.RouteCost,
 		CallFree:           n.routeProfiles.CallFree, // the request calls no function that restricts its placement
 		Vote:               n.groups.Vote,            // sent with a hop, to spare the primary a round trip to a majority

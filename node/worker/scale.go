@@ -22,27 +22,20 @@ const (
 )
 
 // Scale autoscales the functions that this node is responsible for and publishes their additional replicas, until ctx
-// is canceled.
-func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans) error {
-	return scale(ctx, placement.NewScaler(self), g, plans, func() {})
-}
-
-// ScaleWithHistory is like Scale, and keeps the past demand in a file so that it survives a restart.
-func ScaleWithHistory(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans, file string, log *slog.Logger) error {
+// is canceled. It keeps the past demand in a file, so that it survives a restart.
+func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans, file string, log *slog.Logger) error {
 	history, err := osfile.LoadMap[map[perigee.Region]placement.PastDemand](file)
 	if err != nil {
 		log.Warn("failed to read the past demand; it will be learned again", "file", file, "err", err)
 	}
 	scaler := placement.NewScaler(self)
 	scaler.Restore(history)
-	return scale(ctx, scaler, g, plans, func() {
+	save := func() {
 		if err := osfile.SaveMap(file, scaler.History()); err != nil {
 			log.Warn("failed to save the past demand", "err", err)
 		}
-	})
-}
+	}
 
-func scale(ctx context.Context, scaler *placement.Scaler, g *gossip.Gossip, plans *Plans, save func()) error {
 	backoff.Sleep(ctx, autoscaleStartupDelay)
 	tick := time.NewTicker(autoscaleInterval)
 	defer tick.Stop()

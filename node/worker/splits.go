@@ -146,12 +146,8 @@ type splitCounter struct {
 func splitPeriod(now time.Time) int64 { return now.UnixNano() / int64(splitBucketWidth) }
 
 // CountSplitRequest counts a finished request of one of the two revisions in a traffic split.
-func (r *Replicator) CountSplitRequest(s *placement.Split, toCandidate, failed bool) {
-	r.CountSplitClientRequest(s, "", toCandidate, failed)
-}
-
-// CountSplitClientRequest is like CountSplitRequest, but limits the weight of a single client's errors.
-func (r *Replicator) CountSplitClientRequest(s *placement.Split, client string, toCandidate, failed bool) {
+// It limits the weight of a single client's errors.
+func (r *Replicator) CountSplitRequest(s *placement.Split, client string, toCandidate, failed bool) {
 	r.splitMeter.count(s.Candidate, s.Phase(), maphash.String(clientSeed, client), toCandidate, failed, time.Now())
 }
 

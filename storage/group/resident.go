@@ -45,14 +45,6 @@ func OriginOf(ctx context.Context, function string) perigee.Region {
 	return ""
 }
 
-// Origin is like OriginOf, for a call that Kind.Serve has received.
-func (c *Call) Origin() perigee.Region {
-	if c.operation == nil {
-		return ""
-	}
-	return c.operation.Region
-}
-
 // CountRequest records a request that this node has served because it is the function's primary, without a Call.
 func (s *Service) CountRequest(function string, from perigee.Region) {
 	s.countTrips(function, from, 1, 0)

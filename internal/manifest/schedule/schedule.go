@@ -34,16 +34,6 @@ type Schedule struct {
 	catchUpWindow    time.Duration
 }
 
-// Of returns the triggers of a manifest that are schedules.
-func Of(m *perigee.Manifest) (list []perigee.Trigger) {
-	for _, t := range m.On {
-		if t.Kind() == perigee.TriggerCron {
-			list = append(list, t)
-		}
-	}
-	return list
-}
-
 // cronParser accepts the five crontab fields. As in a crontab, a day matches if either day field matches.
 var cronParser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard | cron.StrictDays)
 

@@ -127,13 +127,6 @@ func (f *File) SetReceipt(id store.RequestID) {
 	f.receipt = id
 }
 
-// Active reports whether the file is between Begin and End.
-func (f *File) Active() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.active
-}
-
 // Pages returns the size of the database in the transaction.
 func (f *File) Pages() uint32 {
 	f.mu.Lock()
