@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 )
 
 // newMetrics registers the node's gauges. nodeCertExpiry returns when the node certificate expires,
@@ -35,4 +37,25 @@ func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
 		Name: "perigee_node_ca_left_seconds",
 		Help: "Time until the first of the cluster's CA certificates expires. Only clients enforce this date.",
 	}, func() float64 { return time.Until(end).Seconds() }))
+}
+
+// peerlinkRegistry is the peerlink.Registry that exports metrics to Prometheus.
+type peerlinkRegistry struct{ prometheus.Registerer }
+
+func (r peerlinkRegistry) Counter(name, help string, labels ...string) func(...string) peerlink.Counter {
+	vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
+	r.MustRegister(vec)
+	return func(values ...string) peerlink.Counter { return vec.WithLabelValues(values...) }
+}
+
+func (r peerlinkRegistry) Gauge(name, help string, labels ...string) func(...string) peerlink.Gauge {
+	vec := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
+	r.MustRegister(vec)
+	return func(values ...string) peerlink.Gauge { return vec.WithLabelValues(values...) }
+}
+
+func (r peerlinkRegistry) Histogram(name, help string, buckets []float64) peerlink.Histogram {
+	h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
+	r.MustRegister(h)
+	return h
 }

@@ -89,7 +89,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	var reg collected
 	runtime.NewMetrics(&reg)
 	gossip.NewMetrics(&reg)
-	peerlink.NewMetrics(&reg)
+	peerlink.NewMetrics(peerlinkRegistry{&reg})
 	edgeproxy.NewMetrics(&reg)
 	dns.NewMetrics(&reg)
 	egress.NewMetrics(&reg)

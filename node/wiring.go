@@ -357,7 +357,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		MaxStreams:        n.cfg.MaxPeerStreams,
 		StatelessResetKey: n.statelessResetKey(""),
 		Logger:            n.log,
-		Metrics:           peerlink.NewMetrics(n.metricsRegistry),
+		Metrics:           peerlink.NewMetrics(peerlinkRegistry{n.metricsRegistry}),
 	})
 	if err != nil {
 		return err

@@ -388,7 +388,7 @@ func TestCrowdedPeerGetsNoSpareConnections(t *testing.T) {
 }
 
 func TestSpareConnectionsAreBoundedAndShared(t *testing.T) {
-	l := &Link{metrics: NewMetrics(nil)}
+	l := &Link{metrics: NewMetrics(discard{})}
 	for peer := range 1000 {
 		owned := 0
 		for owned <= maxSpares && l.reserveSpare(owned) {

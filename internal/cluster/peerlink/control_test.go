@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -96,7 +94,7 @@ func TestControlCallToNodeWithoutHandlerResetsStream(t *testing.T) {
 
 func TestBulkTransfersUseSeparateConnections(t *testing.T) {
 	m := newMesh(t)
-	reg := prometheus.NewRegistry()
+	reg := new(testRegistry)
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })
 	m.node("b", func(c *Config) {
 		c.Control = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -111,7 +109,7 @@ func TestBulkTransfersUseSeparateConnections(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = resp.Body.Close() })
 	}
-	dials := func() float64 { return metricSum(t, reg, "dials_total", "") }
+	dials := func() float64 { return reg.sum("dials_total", "") }
 	poll.Until(t, "several connections", func() bool { start(a.Bulk("b")); return dials() == bulkConnsPerPeer })
 	start(a.Bulk("b"))
 	start(a.Control("b"))

@@ -12,8 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
@@ -34,12 +32,7 @@ func (w *wan) triangle() (a, b, r *Link) {
 	return a, b, r
 }
 
-func counted(c prometheus.Counter) float64 {
-	reg := prometheus.NewRegistry()
-	reg.MustRegister(c)
-	families, _ := reg.Gather() // a counter cannot fail
-	return families[0].GetMetric()[0].GetCounter().GetValue()
-}
+func counted(c Counter) float64 { return c.(*series).value() }
 
 func TestTrafficUsesRelayUntilDirectPathRecovers(t *testing.T) {
 	need.LongOrRace(t)

@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -91,12 +89,12 @@ func isOpError(t *testing.T, name string, err error) {
 
 func TestPacketQueueIsBounded(t *testing.T) {
 	m := newMesh(t)
-	reg := prometheus.NewRegistry()
+	reg := new(testRegistry)
 	a, _ := m.node("a", nil)
 	b, _ := m.node("b", func(c *Config) { c.PacketQueue, c.Metrics = 4, NewMetrics(reg) })
 	poll.Until(t, "packets are dropped", func() bool {
 		_ = a.WritePacket([]byte{1}, b.Addr())
-		return metricSum(t, reg, "packets_total", "dropped") > 0
+		return reg.sum("packets_total", "dropped") > 0
 	})
 	if n := len(b.membershipPackets); n != 4 {
 		t.Errorf("%d packets queued", n)

@@ -14,8 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -238,7 +236,7 @@ func (c *crashable) SetWriteBuffer(int) error { return nil }
 
 func TestHandshakesAboveRateLimitRequireAddressValidation(t *testing.T) {
 	m := newMesh(t)
-	reg := prometheus.NewRegistry()
+	reg := new(testRegistry)
 	a, _ := m.node("a", nil)
 	m.node("b", func(c *Config) {
 		c.Hops = http.HandlerFunc(accepting)
@@ -249,14 +247,14 @@ func TestHandshakesAboveRateLimitRequireAddressValidation(t *testing.T) {
 		a.Disconnect("b")
 		poll.Until(t, "disconnect", func() bool { return !a.Connected("b") })
 	}
-	if metricSum(t, reg, "handshake_retries_total", "") == 0 {
+	if reg.sum("handshake_retries_total", "") == 0 {
 		t.Error("no handshake was asked to retry")
 	}
 }
 
 func TestConcurrentRequestsToOnePeerDialItOnlyOnce(t *testing.T) {
 	m := newMesh(t)
-	reg := prometheus.NewRegistry()
+	reg := new(testRegistry)
 	a, _ := m.node("a", func(c *Config) { c.Metrics = NewMetrics(reg) })
 	m.node("b", hops(accepting))
 	errs := make(chan error)
@@ -275,7 +273,7 @@ func TestConcurrentRequestsToOnePeerDialItOnlyOnce(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if n := metricSum(t, reg, "dials_total", ""); n != 1 {
+	if n := reg.sum("dials_total", ""); n != 1 {
 		t.Errorf("%v dials for one burst", n)
 	}
 }

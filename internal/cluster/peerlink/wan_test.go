@@ -111,6 +111,7 @@ func (w *wan) start(id perigee.NodeID, changes ...func(*Config)) (l *Link, stop 
 	return w.mesh.node(id, func(c *Config) {
 		c.Socket, c.Identity, c.ConnIDPrefix, c.StatelessResetKey = s, h.identity, s.process, &[32]byte{s.process[2]}
 		c.MinAcceptTimeout, c.DialTimeout = 0, 1500*time.Millisecond // as in a node
+		c.Metrics = NewMetrics(new(testRegistry))
 		c.Hops, c.Control = http.HandlerFunc(w.echo), http.HandlerFunc(w.echo)
 		c.Members = func() (members map[perigee.NodeID]bool) {
 			w.locked(func() { members = maps.Clone(w.members) })
