@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
@@ -27,16 +25,20 @@ const (
 	surveyLifetime = 30 * time.Second
 )
 
+// RevocationVerifier checks signed records against a cluster's genesis record, and returns the nodes that they revoke. That takes
+// the rules of package gossip, which other clients should not have to compile.
+type RevocationVerifier func(genesis []byte, records [][]byte) (map[perigee.NodeID]bool, error)
+
 // AvoidRevoked asks the nodes at addrs which nodes are revoked. It returns p or a connection to one of those nodes, which
 // close ends, and the addresses of revoked nodes. p must come from Dial. What the node ignored says has no effect.
 //
 // The result and its Via connections refuse to write to a node that is revoked later. It is internal to Perigee.
-func (p *UserClient) AvoidRevoked(ctx context.Context, addrs []string, ignored perigee.NodeID) (trusted *UserClient, close func(), revokedAddrs []string, err error) {
+func (p *UserClient) AvoidRevoked(ctx context.Context, addrs []string, ignored perigee.NodeID, verify RevocationVerifier) (trusted *UserClient, close func(), revokedAddrs []string, err error) {
 	if !slices.ContainsFunc(addrs, func(addr string) bool { return addr != p.Addr }) || p.Node == ignored {
 		return p, func() {}, nil, nil
 	}
 
-	w := &revocationWatch{first: *p, addrs: addrs, ignored: ignored, revoked: map[perigee.NodeID]bool{}}
+	w := &revocationWatch{first: *p, addrs: addrs, ignored: ignored, verify: verify, revoked: map[perigee.NodeID]bool{}}
 	witnesses := w.survey(ctx)
 	chosen, err := chooseWitness(witnesses, w.revoked)
 	for _, other := range witnesses {
@@ -129,6 +131,7 @@ type revocationWatch struct {
 	first   UserClient // the command's first connection, without a watch
 	addrs   []string
 	ignored perigee.NodeID
+	verify  RevocationVerifier
 
 	mu       sync.Mutex // guards the fields below, once a connection uses the watch
 	surveyed time.Time
@@ -142,7 +145,7 @@ func (w *revocationWatch) survey(ctx context.Context) []*witness {
 	witnesses := make([]*witness, 1+min(len(others), maxWitnesses))
 
 	var asking sync.WaitGroup
-	asking.Go(func() { witnesses[0], _ = first.testify(ctx, func() {}) }) // the command's own request reports a failure
+	asking.Go(func() { witnesses[0], _ = first.testify(ctx, w.verify, func() {}) }) // the command's own request reports a failure
 	for i, addr := range others[:len(witnesses)-1] {
 		asking.Go(func() { witnesses[1+i] = w.ask(ctx, addr) })
 	}
@@ -163,7 +166,7 @@ func (w *revocationWatch) ask(ctx context.Context, addr string) *witness {
 		return nil
 	}
 
-	answer, err := p.testify(ctx, hangUp)
+	answer, err := p.testify(ctx, w.verify, hangUp)
 	if err != nil || p.Node == w.ignored {
 		hangUp()
 		return nil
@@ -172,13 +175,13 @@ func (w *revocationWatch) ask(ctx context.Context, addr string) *witness {
 }
 
 // testify asks the connected node for the revoked nodes. On an error, the result accuses none.
-func (p *UserClient) testify(ctx context.Context, hangUp func()) (*witness, error) {
+func (p *UserClient) testify(ctx context.Context, verify RevocationVerifier, hangUp func()) (*witness, error) {
 	ctx, cancel := context.WithTimeout(ctx, witnessReplyTimeout)
 	defer cancel()
 
 	w := &witness{node: p.Node, client: p, hangUp: hangUp}
 	var err error
-	w.accuses, err = p.provenRevocations(ctx)
+	w.accuses, err = p.provenRevocations(ctx, verify)
 	w.proves = err == nil
 	if !w.proves {
 		w.accuses, err = p.formerMembers(ctx)
@@ -186,17 +189,12 @@ func (p *UserClient) testify(ctx context.Context, hangUp func()) (*witness, erro
 	return w, err
 }
 
-func (p *UserClient) provenRevocations(ctx context.Context) (map[perigee.NodeID]bool, error) {
+func (p *UserClient) provenRevocations(ctx context.Context, verify RevocationVerifier) (map[perigee.NodeID]bool, error) {
 	var records [][]byte
 	if err := p.get(ctx, "/v1/revocations", &records); err != nil || len(records) == 0 {
 		return nil, err
 	}
-
-	past, err := gossip.OpenPast(p.genesisRecord, records, bundle.CheckStoredManifest)
-	if err != nil {
-		return nil, err
-	}
-	return past.Desired().Revoked, nil
+	return verify(p.genesisRecord, records)
 }
 
 // formerMembers returns the nodes that the connected one has known, and no longer lists. Each node has redeemed a token, except

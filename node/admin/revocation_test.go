@@ -81,7 +81,7 @@ func TestNodeWithoutProofsAccusesOnlyNodesThatItHasKnown(t *testing.T) {
 			{Kind: record.TokenDeploy, Signer: "fra-2", Redeemed: "key"},
 		},
 	}
-	w, err := (&UserClient{Client: NewClient(node, "fra-2")}).testify(t.Context(), nil)
+	w, err := (&UserClient{Client: NewClient(node, "fra-2")}).testify(t.Context(), nil, nil)
 	if err != nil || w.proves || !maps.Equal(w.accuses, map[perigee.NodeID]bool{"fra-1": true, "fra-3": true}) {
 		t.Errorf("got %+v, %v", w, err)
 	}
