@@ -313,3 +313,23 @@ func (p Point) EstimateRTT(q Point) time.Duration {
 func FibreRTT(km float64) time.Duration {
 	return time.Duration(2 * km * fibreDetourFactor / fibreKmPerMs * float64(time.Millisecond))
 }
+
+// MetadataUsage describes the size of a node's copy of the cluster metadata.
+type MetadataUsage struct {
+	Records        int   `json:"records"`
+	Bytes          Bytes `json:"bytes"`
+	Max            Bytes `json:"max"`       // limit on Bytes, beyond which deploys are rejected
+	Collected      int   `json:"collected"` // records garbage-collected since startup
+	CollectedBytes Bytes `json:"collected_bytes"`
+}
+
+// NearerGateway describes how a node directs a client to a much nearer gateway.
+type NearerGateway struct {
+	Node     NodeID   `json:"node,omitempty"` // the nearer gateway; "" = there is none
+	Region   Region   `json:"region,omitempty"`
+	Here     Duration `json:"here,omitempty"`     // approximate RTT between the client and this node
+	There    Duration `json:"there,omitempty"`    // approximate RTT between the client and the nearer gateway
+	AltSvc   string   `json:"alt_svc,omitempty"`  // Alt-Svc header sent over HTTP/1 and HTTP/2, if any
+	Location string   `json:"location,omitempty"` // target of the 307 redirect, if any
+	Not      string   `json:"not,omitempty"`      // why the client gets no Alt-Svc header or no redirect
+}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -312,6 +313,17 @@ func (c Cell) Jurisdiction() byte { return byte(c.Number / CellsPerJurisdiction)
 type CellKey struct {
 	Function string
 	Cell     uint16
+}
+
+// CellSeparator is not allowed in the name of a function, and needs no escaping in a path or a shell.
+const CellSeparator = "@"
+
+// Name returns the name of the cell's Raft group in paths, backups and commands, such as chat@3. That of cell 0 is the function's.
+func (key CellKey) Name() string {
+	if key.Cell == 0 {
+		return key.Function
+	}
+	return key.Function + CellSeparator + strconv.Itoa(int(key.Cell))
 }
 
 // CellRegistry lists a function's cells other than cell 0. Cell 0 commits it, and its primary publishes it in its Primary. A

@@ -32,20 +32,9 @@ const (
 	maxRedirectBodyBytes      = 64 << 10         // largest body that a redirect may force a client to resend
 )
 
-// Nearer describes how this node directs a client to a much nearer gateway.
-type Nearer struct {
-	Node     perigee.NodeID   `json:"node,omitempty"` // the nearer gateway; "" = there is none
-	Region   perigee.Region   `json:"region,omitempty"`
-	Here     perigee.Duration `json:"here,omitempty"`     // approximate RTT between the client and this node
-	There    perigee.Duration `json:"there,omitempty"`    // approximate RTT between the client and the nearer gateway
-	AltSvc   string           `json:"alt_svc,omitempty"`  // Alt-Svc header sent over HTTP/1 and HTTP/2, if any
-	Location string           `json:"location,omitempty"` // target of the 307 redirect, if any
-	Not      string           `json:"not,omitempty"`      // why the client gets no Alt-Svc header or no redirect
-}
-
 // findNearerGateway determines the hint and redirect for a client, as far as Config.NearerGateway allows them. The
 // hint argument says whether the response can carry Alt-Svc.
-func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n Nearer) {
+func (v *requestState) findNearerGateway(client netip.Addr, hint bool) (n perigee.NearerGateway) {
 	p := v.proxy
 	switch {
 	case p.cfg.NearerGateway == nearerGatewayOff:
@@ -117,7 +106,7 @@ func (v *requestState) advertiseOrRedirectToNearer(client netip.Addr) bool {
 
 // ExplainNearer returns the hint and redirect that a client would get for its first HTTP/1 or HTTP/2 request for u,
 // without credentials.
-func (p *Proxy) ExplainNearer(fn *perigee.Function, u *url.URL, client netip.Addr) Nearer {
+func (p *Proxy) ExplainNearer(fn *perigee.Function, u *url.URL, client netip.Addr) perigee.NearerGateway {
 	v := &requestState{
 		proxy:         p,
 		view:          p.cfg.View(),

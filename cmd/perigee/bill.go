@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing/tariff"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 )
@@ -122,7 +122,7 @@ func printBill(b *tariff.Bill, w io.Writer) error {
 }
 
 // printMissingUsageNodes lists the nodes that did not report their usage.
-func printMissingUsageNodes(w io.Writer, r *billing.Report) error {
+func printMissingUsageNodes(w io.Writer, r *admin.UsageReport) error {
 	for _, node := range slices.Sorted(maps.Keys(r.Missing)) {
 		if _, err := fmt.Fprintf(w, "missing: %s: %s; only the usage that this node had already copied to other nodes is included\n", node, r.Missing[node]); err != nil {
 			return err

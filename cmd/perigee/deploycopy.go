@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // productionArg is the value of --copy-data that selects the function without an environment.
@@ -73,7 +74,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	}
 
 	for _, k := range copied.Stores {
-		show.PrintStep("copied %s", k.Describe())
+		show.PrintStep("copied %s", kv.Describe(k))
 	}
 	for _, name := range copied.Empty {
 		show.PrintStep("warning: %s was not copied, because it is in S3 or NATS, or %s has none of that name", name, source)

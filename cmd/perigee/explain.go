@@ -336,7 +336,7 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 }
 
 // formatNearerGateway describes how the client is directed to a nearer gateway. It returns "" if there is none.
-func formatNearerGateway(n *edgeproxy.Nearer) string {
+func formatNearerGateway(n *perigee.NearerGateway) string {
 	if n.Node == "" {
 		return ""
 	}

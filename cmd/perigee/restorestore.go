@@ -51,7 +51,7 @@ func (r *restoreCommand) restoreDatabase(cmd *cobra.Command, c restoreTarget, so
 	if err != nil {
 		return err
 	}
-	return r.target.printResult(cmd, result, "restored %s to %s\n%s", saved.Describe(), source.Moment(), replacementHint(db, result))
+	return r.target.printResult(cmd, result, "restored %s to %s\n%s", kv.Describe(saved), source.Moment(), replacementHint(db, result))
 }
 
 type databaseWithProgress struct {

@@ -149,7 +149,7 @@ func (i *stateImport) announceOverwriting(cmd *cobra.Command, fn *perigee.Functi
 		}
 	}
 	if found && i.undoPath == "" {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the import overwrites entries with the same names in %s, and only an earlier `perigee state export` can undo that\n", k.Describe())
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the import overwrites entries with the same names in %s, and only an earlier `perigee state export` can undo that\n", kv.Describe(k))
 		printCluster(cmd)
 	}
 	return nil

@@ -153,7 +153,7 @@ func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
 }
 
 func TestRestingReadReplicaIsNotListedAsAFault(t *testing.T) {
-	got := listReadReplicas(admin.StatePrimary{ReadReplicas: []group.ReadReplica{{Node: "a", Resting: true}, {Node: "b"}}})
+	got := listReadReplicas(admin.StatePrimary{ReadReplicas: []perigee.ReadReplicaStatus{{Node: "a", Resting: true}, {Node: "b"}}})
 	if !strings.Contains(got, "a (resting)") || !strings.Contains(got, "b (not current)") {
 		t.Errorf("the list is %q", got)
 	}

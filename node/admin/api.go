@@ -18,8 +18,8 @@
 //	GET  /v1/functions/{name}/hints    []Problem
 //	GET  /v1/tokens               []TokenStatus
 //	GET  /v1/usage                Usage; ?function= for one
-//	GET  /v1/usage/hours          billing.Report; ?from=&to= in RFC 3339 format, ?by_hour=true, ?function= for one
-//	GET  /v1/budgets              []billing.State
+//	GET  /v1/usage/hours          UsageReport; ?from=&to= in RFC 3339 format, ?by_hour=true, ?function= for one
+//	GET  /v1/budgets              []BudgetState
 //	GET  /v1/traffic              Traffic; ?from=&to= in RFC 3339 format, ?step=&function=&node=, and ?group= for each table
 //	GET  /v1/requests             lines of TailEvent; see TailQuery.Values. With ?id=, a RequestLookup
 //	GET  /v1/functions/{name}/logs  lines of LogEvent; ?since=<Unix ns>&follow=1&node=
@@ -31,17 +31,17 @@
 //	ANY  /v1/invoke/{name}/…      the function's own response; the path is forwarded unchanged
 //	GET  /v1/state                State; ?function= for one
 //	ANY  /v1/state/{function}/{bucket}  a request in the guest's bucket protocol; ?uri=/KEY…
-//	GET  /v1/state-export/{function}/{node}/{id}  lines of state.Exported
-//	GET  /v1/state-replication/{function}  state.Replication
+//	GET  /v1/state-export/{function}/{node}/{id}  lines of ExportedKey
+//	GET  /v1/state-replication/{function}  Replication
 //	POST /v1/state-move/{function}     ?to= the new primary
 //	POST /v1/state-auto/{function}     let the primary follow its traffic
 //	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
 //	GET  /v1/state-promote/{function}  the Promotion that a POST would make
 //	POST /v1/state-reinstate/{function}/{node}/{id}  put a set-aside copy back into service
 //	POST /v1/state-replace/{function}  a dump in, ReplacedState out (socket and operators)
-//	POST /v1/state-copy/{function}  a preview's manifest in, state.Copied out
+//	POST /v1/state-copy/{function}  a preview's manifest in, CopiedState out
 //	POST /v1/state-discard/{function}/{node}/{id}  delete a set-aside copy
-//	GET  /v1/cron                 []cron.Status; ?function=
+//	GET  /v1/cron                 []ScheduleStatus; ?function=
 //	GET  /v1/certs                []CertStatus
 //	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)
 //	POST /v1/certs/import         a CertImport (socket and operators)
@@ -62,8 +62,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/placement"
@@ -71,31 +69,31 @@ import (
 
 // Status is a node's report on itself and its cluster.
 type Status struct {
-	Node      perigee.NodeID    `json:"node"`
-	Region    perigee.Region    `json:"region"`
-	Cluster   perigee.ClusterID `json:"cluster"`
-	Epoch     uint32            `json:"epoch"` // incremented by each restore from a backup
-	Domain    string            `json:"domain"`
-	Version   string            `json:"version"`
-	Manifests uint32            `json:"manifests"` // supported manifest version; see perigee.Row
-	Ready     bool              `json:"ready"`
-	Why       string            `json:"why,omitempty"` // why the node is not ready
-	Nodes     int               `json:"nodes"`         // known members, including this node
-	Alive     int               `json:"alive"`
-	Signers   int               `json:"signers"` // signers that are up
-	Functions int               `json:"functions"`
-	State     perigee.Digest    `json:"state"`            // digest of the cluster metadata; equal on nodes that are in sync
-	Agree     int               `json:"agree"`            // alive nodes with the same digest, this one included
-	Disk      string            `json:"disk,omitempty"`   // description of a disk problem, if any
-	Rotten    int               `json:"rotten,omitempty"` // corrupt files found and repaired since startup
-	Records   gossip.Usage      `json:"records"`          // size of the cluster metadata on this node
-	Genesis   perigee.Digest    `json:"genesis"`
-	Record    []byte            `json:"genesis_record"`
-	Now       record.HLC        `json:"now"` // timestamp to use for a new record
-	Addrs     []string          `json:"addrs"`
-	Operators []perigee.KeyID   `json:"operators"` // keys with the operator role
-	PID       int               `json:"pid"`
-	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed
+	Node      perigee.NodeID        `json:"node"`
+	Region    perigee.Region        `json:"region"`
+	Cluster   perigee.ClusterID     `json:"cluster"`
+	Epoch     uint32                `json:"epoch"` // incremented by each restore from a backup
+	Domain    string                `json:"domain"`
+	Version   string                `json:"version"`
+	Manifests uint32                `json:"manifests"` // supported manifest version; see perigee.Row
+	Ready     bool                  `json:"ready"`
+	Why       string                `json:"why,omitempty"` // why the node is not ready
+	Nodes     int                   `json:"nodes"`         // known members, including this node
+	Alive     int                   `json:"alive"`
+	Signers   int                   `json:"signers"` // signers that are up
+	Functions int                   `json:"functions"`
+	State     perigee.Digest        `json:"state"`            // digest of the cluster metadata; equal on nodes that are in sync
+	Agree     int                   `json:"agree"`            // alive nodes with the same digest, this one included
+	Disk      string                `json:"disk,omitempty"`   // description of a disk problem, if any
+	Rotten    int                   `json:"rotten,omitempty"` // corrupt files found and repaired since startup
+	Records   perigee.MetadataUsage `json:"records"`          // size of the cluster metadata on this node
+	Genesis   perigee.Digest        `json:"genesis"`
+	Record    []byte                `json:"genesis_record"`
+	Now       record.HLC            `json:"now"` // timestamp to use for a new record
+	Addrs     []string              `json:"addrs"`
+	Operators []perigee.KeyID       `json:"operators"` // keys with the operator role
+	PID       int                   `json:"pid"`
+	Upgrade   string                `json:"upgrade,omitempty"` // why the last upgrade failed
 	// FounderNames has the names of the keys that created or restored the cluster. TokenStatus names all other keys.
 	FounderNames map[perigee.KeyID]string `json:"founder_names,omitempty"`
 	// Backups has the destinations of continuous backup, without their functions. Only ClusterStatus sets it.
@@ -210,11 +208,11 @@ func (s *FunctionStatus) Ready() bool {
 
 // RouteExplanation describes how a request would be routed.
 type RouteExplanation struct {
-	From   string            `json:"from"`   // the location as given in the query
-	Client perigee.Region    `json:"client"` // the region the client is in
-	Away   perigee.Duration  `json:"away"`   // estimated latency from the client to the node that it connects to
-	Passed *Passthrough      `json:"passed,omitempty"`
-	Nearer *edgeproxy.Nearer `json:"nearer,omitempty"` // nearer gateway offered to the client; nil if its address is unknown
+	From   string                 `json:"from"`   // the location as given in the query
+	Client perigee.Region         `json:"client"` // the region the client is in
+	Away   perigee.Duration       `json:"away"`   // estimated latency from the client to the node that it connects to
+	Passed *Passthrough           `json:"passed,omitempty"`
+	Nearer *perigee.NearerGateway `json:"nearer,omitempty"` // nearer gateway offered to the client; nil if its address is unknown
 	placement.RouteReport
 }
 

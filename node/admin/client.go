@@ -19,7 +19,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
-	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -287,22 +286,6 @@ func (c *Client) Usage(ctx context.Context, function string) (u Usage, err error
 // MaxLogEvent is the maximum size of an encoded LogEvent. A line has up to 4 KiB, and JSON escaping can make it six
 // times larger.
 const MaxLogEvent = 64 << 10
-
-// Hours returns the usage in the interval [from, to), including that of nodes that are down or removed. If function is
-// "", it covers all functions.
-func (c *Client) Hours(ctx context.Context, function string, from, to time.Time, byHour bool) (*billing.Report, error) {
-	q := url.Values{
-		"function": {function}, "from": {from.Format(time.RFC3339)}, "to": {to.Format(time.RFC3339)},
-		"by_hour": {strconv.FormatBool(byHour)},
-	}
-	r := &billing.Report{}
-	return r, c.get(ctx, "/v1/usage/hours?"+q.Encode(), r)
-}
-
-// Budgets returns the spending of each budget.
-func (c *Client) Budgets(ctx context.Context) (states []billing.State, err error) {
-	return states, c.get(ctx, "/v1/budgets", &states)
-}
 
 // LogsQuery selects log lines.
 type LogsQuery struct {

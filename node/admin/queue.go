@@ -5,8 +5,10 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
-	"github.com/perigee-edge/perigee/node/trigger/queue"
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
 func queuePath(function, queueName string, q url.Values) string {
@@ -14,7 +16,7 @@ func queuePath(function, queueName string, q url.Values) string {
 }
 
 // Queues lists the queues of a function, or of all functions if function is "".
-func (c *Client) Queues(ctx context.Context, function string) (list []queue.Status, err error) {
+func (c *Client) Queues(ctx context.Context, function string) (list []QueueStatus, err error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/queue?"+url.Values{"function": {function}}.Encode(), nil)
 	if err != nil {
 		return nil, err
@@ -25,7 +27,7 @@ func (c *Client) Queues(ctx context.Context, function string) (list []queue.Stat
 
 // PeekQueue returns the oldest messages in a queue. queueName comes from perigee.Trigger.Line, or is its
 // dead-letter queue from queueformat.Dead.
-func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) (list []queue.Waiting, err error) {
+func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) (list []QueuedMessage, err error) {
 	resp, err := c.do(ctx, http.MethodGet, queuePath(function, queueName, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
 	if err != nil {
 		return nil, err
@@ -37,7 +39,32 @@ func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limi
 // ChangeQueue requeues dead-lettered messages (action = "retry") or deletes messages (action = "purge") and returns
 // their number. If ids is empty, it applies to all messages.
 func (c *Client) ChangeQueue(ctx context.Context, action, function, queueName string, ids []string) (int, error) {
-	var out queue.Changed
+	var out QueueChange
 	err := c.post(ctx, queuePath(function, queueName, url.Values{"do": {action}, "id": ids}), nil, &out)
 	return out.Messages, err
+}
+
+// QueueStatus describes the backlog of a queue.
+type QueueStatus struct {
+	Function string     `json:"function"`
+	Queue    string     `json:"queue"`
+	Path     string     `json:"path"` // empty if no trigger receives the messages
+	Waiting  int        `json:"waiting"`
+	Dead     int        `json:"dead"`
+	Oldest   *time.Time `json:"oldest,omitempty"`  // when the oldest waiting message was sent, if known
+	Trouble  string     `json:"trouble,omitempty"` // the error that interrupted counting, if any
+
+	Paused *perigee.Pause `json:"paused,omitempty"`
+}
+
+// QueuedMessage is a queued or dead-lettered message.
+type QueuedMessage struct {
+	queueformat.Message
+	Text   *string `json:"text,omitempty"`   // the body, if it is text
+	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
+}
+
+// QueueChange is the response to a retry or purge.
+type QueueChange struct {
+	Messages int `json:"messages"`
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // RestoreNeed describes the data of one function that a backup could supply. Each further cell has its own, with a name such as
@@ -78,7 +77,7 @@ func (c *Client) ReinstateStateFor(ctx context.Context, function string, revisio
 }
 
 // CopyState copies a function's data to a preview that is about to be deployed. The node becomes the preview's primary.
-func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (copied kv.Copied, err error) {
+func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (copied CopiedState, err error) {
 	manifest, err := json.Marshal(preview)
 	if err != nil {
 		return copied, err

@@ -17,26 +17,34 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // State lists the buckets, SQL databases, blob stores and Durable Object namespaces on all nodes.
 type State struct {
-	Buckets   []kv.Kept                 `json:"buckets"`
+	Buckets   []perigee.KeptStore       `json:"buckets"`
 	Primaries map[string]StatePrimary   `json:"homes"`          // by function
 	Missing   map[perigee.NodeID]string `json:"missing"`        // errors of the nodes that did not respond
 	NATS      string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
 
-	Databases []kv.Kept `json:"databases,omitempty"`
-	Blobs     []kv.Kept `json:"blobs,omitempty"`   // blob stores
-	Objects   []kv.Kept `json:"objects,omitempty"` // namespaces of Durable Objects, with an entry for each cell
+	Databases []perigee.KeptStore `json:"databases,omitempty"`
+	Blobs     []perigee.KeptStore `json:"blobs,omitempty"`   // blob stores
+	Objects   []perigee.KeptStore `json:"objects,omitempty"` // namespaces of Durable Objects, with an entry for each cell
 
 	Cells map[string]StateCell `json:"cells,omitempty"` // the further groups of Durable Objects, by names such as chat@3
 
 	// Deleted is set in the list for one function if that was removed, and its replicas have since been deleted.
 	Deleted bool `json:"deleted,omitempty"`
 }
+
+// The stores produce these responses, so the root package defines them.
+type (
+	// Replication describes how a function's state is protected at present.
+	Replication = perigee.Replication
+	// ExportedKey is one line of the export of a bucket.
+	ExportedKey = perigee.ExportedKey
+	// CopiedState is the result of CopyState.
+	CopiedState = perigee.CopiedState
+)
 
 // StateCell describes a further Raft group of a function, which stores only Durable Objects.
 type StateCell struct {
@@ -59,7 +67,9 @@ func (s State) Groups() map[string]StatePrimary {
 }
 
 // All returns the buckets, then the databases, then the blob stores, then the namespaces.
-func (s State) All() []kv.Kept { return slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) }
+func (s State) All() []perigee.KeptStore {
+	return slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects)
+}
 
 // StatePrimary describes the primary and the other replicas of a function's state.
 type StatePrimary struct {
@@ -67,9 +77,9 @@ type StatePrimary struct {
 	Trouble  string   `json:"trouble,omitempty"`  // why the buckets are unavailable; "" if no problem is known
 	Warnings []string `json:"warnings,omitempty"` // problems that weaken the guarantee
 	// Replication is nil if no running node has a copy.
-	Replication *group.Replication `json:"replication,omitempty"`
+	Replication *Replication `json:"replication,omitempty"`
 	// ReadReplicas serve local reads. They are not among Replication.Replicas, and add nothing to the guarantee.
-	ReadReplicas []group.ReadReplica `json:"read_replicas,omitempty"`
+	ReadReplicas []perigee.ReadReplicaStatus `json:"read_replicas,omitempty"`
 	// RetiredCells are the numbers of the function's cells that were deleted because they were empty.
 	RetiredCells []uint16 `json:"retired_cells,omitempty"`
 }
@@ -97,8 +107,8 @@ func (c *Client) State(ctx context.Context, function string) (s State, err error
 }
 
 // StateReplication asks the primary of a function's state how it is replicated.
-func (c *Client) StateReplication(ctx context.Context, function string) (*group.Replication, error) {
-	r := new(group.Replication)
+func (c *Client) StateReplication(ctx context.Context, function string) (*Replication, error) {
+	r := new(Replication)
 	if err := c.get(ctx, "/v1/state-replication/"+url.PathEscape(function), r); err != nil {
 		return nil, err
 	}
@@ -187,21 +197,21 @@ type storeError struct {
 func (e storeError) Error() string        { return e.message }
 func (e storeError) Is(target error) bool { return target == e.kind }
 
-// ExportBucket streams one node's copy of a bucket, with one JSON line (kv.Exported) per key.
-func (c *Client) ExportBucket(ctx context.Context, k kv.Kept) (io.ReadCloser, error) {
+// ExportBucket streams one node's copy of a bucket, with one JSON line (ExportedKey) per key.
+func (c *Client) ExportBucket(ctx context.Context, k perigee.KeptStore) (io.ReadCloser, error) {
 	return c.export(ctx, k, url.Values{"cell": {fmt.Sprint(k.Cell)}})
 }
 
 // ExportObjects streams the Durable Objects of a namespace from all cells, as a tar archive. See kv.Service.ExportObjects.
 func (c *Client) ExportObjects(ctx context.Context, function, namespace string, jurisdictions []string) (io.ReadCloser, error) {
-	return c.export(ctx, kv.Kept{
+	return c.export(ctx, perigee.KeptStore{
 		Function: function,
 		Node:     "-",
-		ID:       kv.KindObjects + ":" + namespace,
+		ID:       perigee.KindObjects + ":" + namespace,
 	}, url.Values{"jurisdiction": jurisdictions})
 }
 
-func (c *Client) export(ctx context.Context, k kv.Kept, query url.Values) (io.ReadCloser, error) {
+func (c *Client) export(ctx context.Context, k perigee.KeptStore, query url.Values) (io.ReadCloser, error) {
 	resp, err := c.do(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID)+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
@@ -223,7 +233,7 @@ func (c *Client) MoveStateAutomatically(ctx context.Context, function string) er
 	return c.post(ctx, "/v1/state-auto/"+url.PathEscape(function), nil, new(struct{}))
 }
 
-// DropStore deletes a bucket, a database or a blob store that its function no longer declares. kind is as in kv.Kept.
+// DropStore deletes a bucket, a database or a blob store that its function no longer declares. kind is as in perigee.KeptStore.
 func (c *Client) DropStore(ctx context.Context, function, kind, name string) error {
 	query := url.Values{"kind": {kind}, "name": {name}}
 	resp, err := c.do(ctx, http.MethodPost, "/v1/state-drop/"+url.PathEscape(function)+"?"+query.Encode(), nil)
@@ -259,12 +269,12 @@ func promotionPath(function string, at perigee.NodeID, force bool) string {
 	return "/v1/state-promote/" + url.PathEscape(function) + "?" + q.Encode()
 }
 
-// ReinstateState replaces a function's state with a set-aside copy on a node. id is a kv.Kept.Copy.
+// ReinstateState replaces a function's state with a set-aside copy on a node. id is a perigee.KeptStore.Copy.
 func (c *Client) ReinstateState(ctx context.Context, function string, node perigee.NodeID, id string) error {
 	return c.post(ctx, asidePath("reinstate", function, node, id), nil, new(struct{}))
 }
 
-// DiscardState deletes a set-aside copy of a function's state on a node. id is a kv.Kept.Copy.
+// DiscardState deletes a set-aside copy of a function's state on a node. id is a perigee.KeptStore.Copy.
 func (c *Client) DiscardState(ctx context.Context, function string, node perigee.NodeID, id string) error {
 	return c.post(ctx, asidePath("discard", function, node, id), nil, new(struct{}))
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
@@ -32,7 +33,7 @@ func (api *Queues) handlePeers(mux *http.ServeMux) {
 		}
 	}))
 	mux.Handle("GET /queue/{function}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		out := []queue.Status{}
+		out := []admin.QueueStatus{}
 		if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
 			out = api.Queue.List(r.Context(), fn)
 		}
@@ -43,7 +44,7 @@ func (api *Queues) handlePeers(mux *http.ServeMux) {
 // serveQueues lists the queues that the caller may see.
 func (api *Queues) serveQueues(r *http.Request) (any, error) {
 	function, may := r.URL.Query().Get("function"), api.Access.ForRequest(r)
-	out := []queue.Status{}
+	out := []admin.QueueStatus{}
 	for _, fn := range api.View().Desired.ByName() {
 		if (function == "" || function == fn.Name) && may(fn.Name) == nil {
 			out = append(out, api.listQueues(r.Context(), fn)...)
@@ -54,7 +55,7 @@ func (api *Queues) serveQueues(r *http.Request) (any, error) {
 
 // listQueues asks the primary of a function's state for its queues, because this node may not be allowed to read the
 // messages.
-func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list []queue.Status) {
+func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list []admin.QueueStatus) {
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}

@@ -131,9 +131,9 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/requests", scopeCheckedByHandler, stream(api.Traffic.ServeRequests)},
 		// `Usage`. It takes `function`.
 		{"GET /v1/usage", scopeCheckedByHandler, jsonHandler(api.Usage.serveUsage)},
-		// `billing.Report`. It takes `from`, `to`, `by_hour=true` and `function`.
+		// `UsageReport`. It takes `from`, `to`, `by_hour=true` and `function`.
 		{"GET /v1/usage/hours", scopeCheckedByHandler, jsonHandler(api.Usage.serveHourlyUsage)},
-		// A list of `billing.State`.
+		// A list of `BudgetState`.
 		{"GET /v1/budgets", scopeCheckedByHandler, jsonHandler(api.Usage.serveBudgets)},
 
 		// # State and triggers
@@ -142,11 +142,11 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/state", api.selectedFunctionInScope, jsonHandler(api.State.serveState)},
 		// The response of the [bucket API](state-api.md) to `uri`. The query is `uri=/KEY`.
 		{"/v1/state/{function}/{bucket}", api.functionInScope, stream(api.State.serveBucket)},
-		// A stream of `kv.Exported`; for a database, a SQLite file; for a blob store or a namespace of objects, a tar
+		// A stream of `ExportedKey`; for a database, a SQLite file; for a blob store or a namespace of objects, a tar
 		// archive. A namespace comes from all cells, and `{node}` may be `-`, unless `?cell=` selects one. `?jurisdiction=`
 		// can be repeated, and is empty for none.
 		{"GET /v1/state-export/{function}/{node}/{id}", api.functionInScope, stream(api.State.serveStateExport)},
-		// `group.Replication`.
+		// `Replication`.
 		{"GET /v1/state-replication/{function}", api.functionInScope, jsonHandler(api.State.serveStateReplication)},
 		// Moves the primary. The query is `to=NODE`.
 		{"POST /v1/state-move/{function}", api.functionInScope, jsonHandler(api.State.serveStateMove)},
@@ -165,7 +165,7 @@ func (api *API) routes() []adminRoute {
 		// `?revision=ID`, which `/v1/state-reinstate` takes too, the data is on hold until that revision is live and the
 		// cells have arrived. `any` waits only for the cells. With `?size=BYTES`, a dump that does not fit is refused at once.
 		{"POST /v1/state-replace/{function}", api.operatorOnly("restore"), api.TrackWrite(stream(api.Restores.serveStateReplace))},
-		// `kv.Copied`. It copies the data to the new preview whose manifest is the body, which must be in scope too.
+		// `CopiedState`. It copies the data to the new preview whose manifest is the body, which must be in scope too.
 		{"POST /v1/state-copy/{function}", api.functionInScope, api.TrackWrite(stream(api.Restores.serveStateCopy))},
 		// Deletes a set-aside copy.
 		{"POST /v1/state-discard/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateDiscard)},
@@ -176,12 +176,12 @@ func (api *API) routes() []adminRoute {
 		{"/v1/s3/{function}", api.functionInScope, stream(api.Blobs.serveS3)},
 		// A stream of `BlobMove`. The query is `to=LOCATION`. `to` is `embedded` or `s3:NAME`. It takes `abort-uploads=1`.
 		{"POST /v1/blob-move/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlobMove)},
-		// A list of `cron.Status`. It takes `function`.
+		// A list of `ScheduleStatus`. It takes `function`.
 		{"GET /v1/cron", api.selectedFunctionInScope, jsonHandler(api.Schedules.serveCron)},
-		// A list of `queueformat.Status`. It takes `function`.
+		// A list of `QueueStatus`. It takes `function`.
 		{"GET /v1/queue", api.selectedFunctionInScope, jsonHandler(api.Queues.serveQueues)},
-		// `GET` with `?limit=N` returns the oldest messages of the queue `{line}`, as a list of `queue.Waiting`. `POST` with
-		// `?do=retry` or `?do=purge` returns `queue.Changed`. It applies to all messages, or to each `id`.
+		// `GET` with `?limit=N` returns the oldest messages of the queue `{line}`, as a list of `QueuedMessage`. `POST` with
+		// `?do=retry` or `?do=purge` returns `QueueChange`. It applies to all messages, or to each `id`.
 		{"/v1/queue/{function}/{line}", api.functionInScope, stream(api.Queues.serveQueue)},
 
 		// # SQL databases

@@ -123,7 +123,7 @@ func (api *Usage) localUsage(function string) nodeUsage {
 	return u
 }
 
-// serveHourlyUsage handles GET /v1/usage/hours?from=&to= and returns a billing.Report. The parameter by_hour=true lists each
+// serveHourlyUsage handles GET /v1/usage/hours?from=&to= and returns a admin.UsageReport. The parameter by_hour=true lists each
 // hour, and function= selects one function.
 func (api *Usage) serveHourlyUsage(r *http.Request) (any, error) {
 	q, may := r.URL.Query(), api.Access.ForRequest(r)
@@ -141,13 +141,13 @@ func (api *Usage) serveHourlyUsage(r *http.Request) (any, error) {
 	return report, nil
 }
 
-// serveBudgets handles GET /v1/budgets. It returns the billing.State of each budget that the caller may see.
+// serveBudgets handles GET /v1/budgets. It returns the admin.BudgetState of each budget that the caller may see.
 func (api *Usage) serveBudgets(r *http.Request) (any, error) {
 	states, err := api.Budgets.States(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	may, seen := api.Access.ForRequest(r), []billing.State{}
+	may, seen := api.Access.ForRequest(r), []admin.BudgetState{}
 	for _, s := range states {
 		kind, name, _ := strings.Cut(s.Budget, " ")
 		if (kind == perigee.BudgetAccount && api.Access.MayReadAccount(r, name)) || (kind == perigee.BudgetFunction && may(name) == nil) {

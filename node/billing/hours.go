@@ -11,12 +11,12 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -54,22 +54,9 @@ type nodeUsage struct {
 	StoredHours hourFilesByNode `json:"kept"` // usage files of completed hours on the node, including copies from other nodes
 }
 
-// Report is the usage of all nodes for a period.
-type Report struct {
-	From    time.Time                 `json:"from"`
-	To      time.Time                 `json:"to"` // exclusive
-	Rows    []usage.Span              `json:"rows"`
-	Missing map[perigee.NodeID]string `json:"missing"` // errors of unreachable nodes, whose usage since their last closed hour is missing
-}
-
-// Keep removes the rows of functions for which f returns false.
-func (r *Report) Keep(f func(function string) bool) {
-	r.Rows = slices.DeleteFunc(r.Rows, func(s usage.Span) bool { return !f(s.Function) })
-}
-
 // Report totals the cluster's usage in [from, to). It uses replicas for nodes that are unavailable.
-func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*Report, error) {
-	report := &Report{From: from, To: to, Missing: map[perigee.NodeID]string{}}
+func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*admin.UsageReport, error) {
+	report := &admin.UsageReport{From: from, To: to, Missing: map[perigee.NodeID]string{}}
 	sums := usage.Sums{ByHour: byHour}
 	var mu sync.Mutex // guards report, sums and answered
 	answered := map[perigee.NodeID]nodeUsage{}
@@ -180,7 +167,7 @@ func (h *Hours) localUsage(from, to time.Time, byHour bool) (a nodeUsage, err er
 }
 
 // Serve calls Report with the query parameters from and to (RFC 3339) and by_hour.
-func (h *Hours) Serve(ctx context.Context, q url.Values) (*Report, error) {
+func (h *Hours) Serve(ctx context.Context, q url.Values) (*admin.UsageReport, error) {
 	from, to, err := parsePeriod(q)
 	if err != nil {
 		return nil, err

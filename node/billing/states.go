@@ -10,16 +10,9 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
-
-// State is the current spending of a budget.
-type State struct {
-	Budget string         `json:"budget"` // "function shop" or "account shop"
-	Month  string         `json:"month"`
-	Terms  perigee.Budget `json:"terms"`
-	Spent  float64        `json:"spent"` // total of all nodes; may be a few seconds old
-}
 
 // ledgerCopy is one node's copy of a budget's ledger.
 type ledgerCopy struct {
@@ -43,7 +36,7 @@ func (b *Budgets) ledgerCopies() []ledgerCopy {
 }
 
 // statesByID asks all nodes how much of each budget is spent.
-func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
+func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]admin.BudgetState, error) {
 	books, terms := map[budgetID]Ledger{}, map[budgetID]perigee.Budget{}
 	var mu sync.Mutex // guards books and terms
 	err := peercall.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
@@ -71,9 +64,9 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]State, error) {
 		b.Log.Debug("failed to fetch budget spending from a peer", "peer", p.ID, "err", err)
 	})
 
-	out := map[budgetID]State{}
+	out := map[budgetID]admin.BudgetState{}
 	for id, book := range books {
-		s := State{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
+		s := admin.BudgetState{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
 		for _, e := range book {
 			s.Spent += e.Spent
 		}
@@ -100,10 +93,10 @@ func (b *Budgets) fetchLedgerCopies(ctx context.Context, node perigee.NodeID) ([
 }
 
 // States asks all nodes how much of each budget is spent.
-func (b *Budgets) States(ctx context.Context) ([]State, error) {
+func (b *Budgets) States(ctx context.Context) ([]admin.BudgetState, error) {
 	byID, err := b.statesByID(ctx)
-	out := slices.AppendSeq([]State{}, maps.Values(byID))
-	slices.SortFunc(out, func(a, b State) int {
+	out := slices.AppendSeq([]admin.BudgetState{}, maps.Values(byID))
+	slices.SortFunc(out, func(a, b admin.BudgetState) int {
 		return cmp.Or(cmp.Compare(a.Budget, b.Budget), cmp.Compare(a.Month, b.Month),
 			cmp.Compare(a.Terms.Amount.Float(), b.Terms.Amount.Float()), cmp.Compare(a.Terms.Then, b.Terms.Then), cmp.Compare(a.Spent, b.Spent))
 	})
@@ -115,13 +108,13 @@ func (b *Budgets) States(ctx context.Context) ([]State, error) {
 const spentFraction = 0.99
 
 // Spent returns the spent budget of each function that has one. Of several, it prefers one that stops the function.
-func (b *Budgets) Spent(ctx context.Context) map[string]State {
+func (b *Budgets) Spent(ctx context.Context) map[string]admin.BudgetState {
 	meters := b.meters.Load()
 	if meters == nil || len(*meters) == 0 {
 		return nil
 	}
 	byID, _ := b.statesByID(ctx) // it fails only without members, and this node is one
-	out := map[string]State{}
+	out := map[string]admin.BudgetState{}
 	for function, meter := range *meters {
 		for _, p := range meter.enforcedBudgets {
 			s, amount := byID[p.id], p.config.Amount.Float()
@@ -134,14 +127,4 @@ func (b *Budgets) Spent(ctx context.Context) map[string]State {
 		}
 	}
 	return out
-}
-
-// Seen reports whether f returns true for any function that the budget applies to.
-func (s *State) Seen(functions map[string]*perigee.Function, f func(*perigee.Function) bool) bool {
-	for _, fn := range functions {
-		if (s.Budget == "function "+fn.Name || s.Budget == "account "+fn.Live.Manifest.Account) && f(fn) {
-			return true
-		}
-	}
-	return false
 }

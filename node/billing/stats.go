@@ -3,11 +3,13 @@ package billing
 import (
 	"context"
 	"slices"
+
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // Coordinated returns the budgets that this node coordinates, without asking other nodes. Their spending is as of each
 // node's last report. If an account has several budgets, all but the lowest have a suffix in their name.
-func (b *Budgets) Coordinated(ctx context.Context) (states []State) {
+func (b *Budgets) Coordinated(ctx context.Context) (states []admin.BudgetState) {
 	alive := aliveNodeIDs(b.Members())
 	copies := slices.DeleteFunc(b.ledgerCopies(), func(c ledgerCopy) bool { return budgetCoordinator(c.BudgetID, alive) != b.Self })
 	for _, c := range copies {
@@ -25,7 +27,7 @@ func (b *Budgets) Coordinated(ctx context.Context) (states []State) {
 			<-ledger.lock
 		}
 		c.Entries[b.Self] = own
-		s := State{Budget: c.BudgetID.Name, Month: c.BudgetID.Month, Terms: c.Terms}
+		s := admin.BudgetState{Budget: c.BudgetID.Name, Month: c.BudgetID.Month, Terms: c.Terms}
 		for _, e := range c.Entries {
 			s.Spent += e.Spent
 		}

@@ -110,7 +110,7 @@ func (d *Deployer) returns(rev *perigee.Revision) bool {
 // says so, but only operators restore.
 func (d *Deployer) isRestored(rev *perigee.Revision) bool {
 	author, _ := d.gossip.Person(rev.Author)
-	return author.Role == record.TokenOperator && group.OriginalID(rev) != rev.ID
+	return author.Role == record.TokenOperator && rev.OriginalID() != rev.ID
 }
 
 // checkCanServe returns an error if fn's live revision could not serve requests.

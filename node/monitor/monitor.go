@@ -18,7 +18,6 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/upload"
-	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/monitor/diagnosis"
 	"github.com/perigee-edge/perigee/node/monitor/history"
@@ -49,7 +48,7 @@ type Monitor struct {
 	Local        func(v *perigee.View, now time.Time) diagnosis.Local
 	Ejected      func() []placement.EjectedReplica
 	RestoreErr   func() error
-	SpentBudgets func(context.Context) map[string]billing.State
+	SpentBudgets func(context.Context) map[string]admin.BudgetState
 	Certificates func(context.Context) []admin.CertStatus
 }
 

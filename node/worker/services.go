@@ -95,7 +95,7 @@ type serviceRouter struct {
 }
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
-	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
+	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: rev.OriginalID(), outbound: t.outbound}
 	if bs.groups != nil {
 		router.buffers = bs.groups.Buffers()
 	}

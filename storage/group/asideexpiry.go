@@ -64,7 +64,7 @@ func declaresBucketsOf(rev, other *perigee.Revision) bool {
 
 // revisionAfter returns the revision that will run on the data of a restore.
 func revisionAfter(fn *perigee.Function, r store.Restore) *perigee.Revision {
-	if i := slices.IndexFunc(fn.Kept, func(rev *perigee.Revision) bool { return OriginalID(rev) == r.Revision }); i >= 0 {
+	if i := slices.IndexFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.OriginalID() == r.Revision }); i >= 0 {
 		return fn.Kept[i]
 	}
 	return fn.Live

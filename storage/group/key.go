@@ -16,9 +16,6 @@ type Key struct {
 	Cell     uint16
 }
 
-// cellSeparator is not allowed in the name of a function, and needs no escaping in a path or a shell.
-const cellSeparator = "@"
-
 // Main returns the key of a function's cell 0.
 func Main(function string) Key { return Key{Function: function} }
 
@@ -30,7 +27,7 @@ func KeyIn(r *http.Request) Key { return KeyNamed(r.PathValue("function")) }
 
 // KeyNamed reverses Key.String. It takes any other text as the name of a function, which then does not exist.
 func KeyNamed(name string) Key {
-	function, number, _ := strings.Cut(name, cellSeparator)
+	function, number, _ := strings.Cut(name, perigee.CellSeparator)
 	if number == "" || number[0] == '0' {
 		return Main(name)
 	}
@@ -44,19 +41,14 @@ func KeyNamed(name string) Key {
 // ParseKey is like KeyNamed, but rejects invalid text.
 func ParseKey(text string) (Key, error) {
 	key := KeyNamed(text)
-	if strings.Contains(key.Function, cellSeparator) {
+	if strings.Contains(key.Function, perigee.CellSeparator) {
 		return Key{}, fmt.Errorf("invalid cell %.80q: expected a function and the number of a cell, as in chat@3, or only the function for cell 0", text)
 	}
 	return key, perigee.CheckLabel(key.Function)
 }
 
-// String returns the name of the group in paths, backups and commands, such as chat@3. That of cell 0 is the function's.
-func (key Key) String() string {
-	if key.Cell == 0 {
-		return key.Function
-	}
-	return key.Function + cellSeparator + strconv.Itoa(int(key.Cell))
-}
+// String returns the name of the group, such as chat@3.
+func (key Key) String() string { return perigee.CellKey(key).Name() }
 
 // isSelectedBy reports whether a filter is empty, or names the group or its function.
 func (key Key) isSelectedBy(filter string) bool {

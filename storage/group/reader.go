@@ -277,15 +277,9 @@ func awaitPosition(db localCopy, required bookmark.Position, patience time.Durat
 	}
 }
 
-// ReadReplica describes a copy that only serves local reads. It is no member of its group.
+// ReadReplica is a copy that only serves local reads.
 type ReadReplica struct {
-	Node    perigee.NodeID `json:"node"`
-	Current bool           `json:"current"`           // it is within MaxStaleness, so it serves reads
-	Resting bool           `json:"resting,omitempty"` // it receives the writes, but is confirmed only at the next request
-	// Confirmed is when it last had all acknowledged writes. It is zero if that is unknown, as during the first copy.
-	Confirmed time.Time `json:"confirmed,omitzero"`
-	Problem   string    `json:"problem,omitempty"` // why it is not current, unless it is just being copied
-
+	perigee.ReadReplicaStatus
 	Copy Copy `json:"-"` // nil on other nodes; its View fails with store.ErrClosed while there is no data
 }
 

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -16,70 +15,20 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// Replication describes how a function's state is protected at present.
-type Replication struct {
-	Guarantee Guarantee      `json:"guarantee"`
-	Primary   perigee.NodeID `json:"primary"`  // "" in a list of all state if there is no working primary
-	Replicas  []Replica      `json:"replicas"` // the primary comes first
-	// WriteLatency is the round trip that a write waits for between nodes, in addition to a disk sync. With
-	// GuaranteeMajority, so does a current read that has neither a lease nor another proof.
-	WriteLatency perigee.Duration `json:"write_latency"`
-	Changing     bool             `json:"changing,omitempty"` // replicas are being added, removed or exchanged
-	Warning      string           `json:"warning,omitempty"`  // why the protection is weaker than it should be
-	// Revision is the live revision whose placement and replication mode the primary follows. It is "" during a rollout that
-	// changes the mode.
-	Revision perigee.RevisionID `json:"revision,omitempty"`
-	// Chooser is "auto" if the primary follows its traffic. It stays if Chooser is "operator" or ChosenByEarlierRelease. Only a
-	// working primary reports it.
-	Chooser string `json:"chooser,omitempty"`
-	Advice  string `json:"advice,omitempty"` // why another primary would be faster, if one would
-}
-
-// Guarantee says when a write is acknowledged, and what the loss of the primary means.
-type Guarantee string
+// The admin API returns these, so the root package defines them.
+type (
+	Replication = perigee.Replication
+	Replica     = perigee.Replica
+	Guarantee   = perigee.Guarantee
+)
 
 // The guarantees, from the strongest to the weakest.
 const (
-	GuaranteeMajority Guarantee = "majority" // a write is stored on two of three disks; failover is automatic
-	GuaranteeStandby  Guarantee = "standby"  // a write is stored on both disks while the standby is reachable; failover is manual
-	GuaranteeAsync    Guarantee = "async"    // a write is stored on the primary's disk; failover is manual and can lose the last writes
-	GuaranteeSingle   Guarantee = "single"   // a write is stored on a single node
+	GuaranteeMajority = perigee.GuaranteeMajority
+	GuaranteeStandby  = perigee.GuaranteeStandby
+	GuaranteeAsync    = perigee.GuaranteeAsync
+	GuaranteeSingle   = perigee.GuaranteeSingle
 )
-
-// Replica is a copy of a function's state.
-type Replica struct {
-	Node    perigee.NodeID `json:"node"`
-	Voter   bool           `json:"voter"`
-	Current bool           `json:"current"` // the replica is reachable and up to date
-	// Confirmed is when the replica was last known to be up to date. It is set only while there is no primary.
-	Confirmed time.Time `json:"confirmed,omitzero"`
-}
-
-// String explains the guarantee and its cost in one sentence.
-func (r Replication) String() string {
-	var others []string
-	for _, c := range r.Replicas {
-		if c.Node != r.Primary {
-			others = append(others, string(c.Node))
-		}
-	}
-	nodes, latency := fmt.Sprintf("primary %s, copied to %s", r.Primary, strings.Join(others, " and ")), max(time.Duration(r.WriteLatency).Round(time.Millisecond), time.Millisecond)
-	switch r.Guarantee {
-	case GuaranteeMajority:
-		return fmt.Sprintf("%s; a write waits for a majority (about %v), and failover is automatic", nodes, latency)
-	case GuaranteeStandby:
-		if !slices.ContainsFunc(r.Replicas, func(c Replica) bool { return c.Current && c.Node != r.Primary }) {
-			return nodes + "; no copy is current, so a write may be only on the primary's disk, and failover is manual and can lose it"
-		}
-		if len(others) > 1 {
-			return fmt.Sprintf("%s; a write waits for a second node (about %v), and failover is manual while the replicas change", nodes, latency)
-		}
-		return fmt.Sprintf("%s; a write waits for both nodes (about %v), and failover is manual until a third node is allowed", nodes, latency)
-	case GuaranteeAsync:
-		return nodes + "; a write waits only for the primary's disk, and failover is manual and can lose the last writes"
-	}
-	return fmt.Sprintf("only on %s; a write waits only for its disk, and losing that disk loses the state", r.Primary)
-}
 
 // Replication asks the primary of a function's state how it is replicated.
 func (s *Service) Replication(ctx context.Context, key Key) (Replication, error) {

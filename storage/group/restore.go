@@ -49,8 +49,8 @@ func (s *Service) newHold(ctx context.Context, key Key) store.Restore {
 		if &rev.Manifest == fallback {
 			serving = rev.ID
 		}
-		if OriginalID(rev) != id {
-			fenced = append(fenced, string(OriginalID(rev)))
+		if rev.OriginalID() != id {
+			fenced = append(fenced, string(rev.OriginalID()))
 		}
 	}
 	return store.Restore{Pending: true, Revision: id, Replaced: serving, Fenced: strings.Join(fenced, " ")}
@@ -86,7 +86,7 @@ func (s *Service) OnHold(v *perigee.View, g *replica.Group) bool {
 	if fn == nil {
 		return false
 	}
-	runsAlone := OriginalID(fn.Live) == r.Revision && fn.Split == nil && s.Fallback(v, fn) == nil
+	runsAlone := fn.Live.OriginalID() == r.Revision && fn.Split == nil && s.Fallback(v, fn) == nil
 	return (r.Revision != "" && !runsAlone) || lacksCells(v, g)
 }
 
@@ -130,12 +130,12 @@ func isFenced(fn *perigee.Function, r store.Restore, id perigee.RevisionID) bool
 		return false
 	}
 
-	restoredIsLive := OriginalID(fn.Live) == r.Revision && fn.Rollout == placement.RolloutAll
+	restoredIsLive := fn.Live.OriginalID() == r.Revision && fn.Rollout == placement.RolloutAll
 	return restoredIsLive && !isCurrent(fn, id) && slices.Contains(strings.Fields(r.Fenced), string(id))
 }
 
 func isCurrent(fn *perigee.Function, id perigee.RevisionID) bool {
-	return OriginalID(fn.Live) == id || (fn.Split != nil && OriginalID(fn.Split.Candidate) == id)
+	return fn.Live.OriginalID() == id || (fn.Split != nil && fn.Split.Candidate.OriginalID() == id)
 }
 
 func errFenced(function string, id perigee.RevisionID) error {
@@ -145,7 +145,7 @@ func errFenced(function string, id perigee.RevisionID) error {
 // CheckFence returns an error if a restore has replaced a revision. It is for calls that share a connection, and so cannot name
 // their sender. Only a revision that was replaced without a staged rollout has to ask the primary.
 func (s *Service) CheckFence(ctx context.Context, rev *perigee.Revision) error {
-	v, key, id := s.cfg.View(), Main(rev.Manifest.Name), OriginalID(rev)
+	v, key, id := s.cfg.View(), Main(rev.Manifest.Name), rev.OriginalID()
 	fn := v.Desired.Functions[key.Function]
 	if fn == nil || fn.Rollout != placement.RolloutAll || isCurrent(fn, id) {
 		return nil

@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"strings"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -19,25 +18,7 @@ const (
 
 	// headerRevision carries the revision of a forwarded call.
 	headerRevision = "Perigee-Caller-Revision"
-
-	restoredPrefix, restoredSuffix = "revision ", ", restored from a backup"
 )
-
-// RestoredMessage returns the Revision.Message with which a restore deploys the code of a revision again.
-func RestoredMessage(rev *perigee.Revision) string {
-	return restoredPrefix + string(OriginalID(rev)) + restoredSuffix
-}
-
-// OriginalID returns the ID of a revision, or of the one whose code a restore has deployed again. The new ID is of no use to a
-// restore, which loads the data before it signs that deploy.
-func OriginalID(rev *perigee.Revision) perigee.RevisionID {
-	if rest, ok := strings.CutSuffix(rev.Message, restoredSuffix); ok {
-		if id, ok := strings.CutPrefix(rest, restoredPrefix); ok && len(id) == len(rev.ID) {
-			return perigee.RevisionID(id)
-		}
-	}
-	return rev.ID
-}
 
 type revisionKey struct{}
 

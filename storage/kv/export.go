@@ -16,24 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// Exported is one line of an export.
-type Exported struct {
-	Key      string    `json:"key"`
-	Value    *string   `json:"value,omitempty"`  // set if the value is text
-	Base64   []byte    `json:"base64,omitempty"` // set if the value is binary
-	Type     string    `json:"type,omitempty"`
-	ETag     string    `json:"etag"`
-	Modified time.Time `json:"modified"`
-}
-
-// Data returns the value.
-func (e *Exported) Data() []byte {
-	if e.Value != nil {
-		return []byte(*e.Value)
-	}
-	return e.Base64
-}
-
 // exportBarrierWait is how long an export waits for its replica to confirm that it is current.
 const exportBarrierWait = time.Second
 
@@ -119,7 +101,7 @@ func export(k keyspace, w io.Writer, written map[string]bool) error {
 			if written != nil {
 				written[e.Key] = true
 			}
-			line := Exported{Key: e.Key, Type: e.Type, ETag: e.Version.ETag(), Modified: e.Time}
+			line := perigee.ExportedKey{Key: e.Key, Type: e.Type, ETag: e.Version.ETag(), Modified: e.Time}
 			if utf8.Valid(e.Value) {
 				line.Value = new(string(e.Value))
 			} else {

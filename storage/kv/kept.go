@@ -13,32 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// Kept describes a bucket on one node. With Kind, it describes a SQL database or a blob store, whose name is in Bucket.
-type Kept struct {
-	Function string         `json:"function"`
-	Bucket   string         `json:"bucket"`
-	Node     perigee.NodeID `json:"node"`
-	ID       string         `json:"id"`   // selects the bucket for Export on that node
-	Role     string         `json:"role"` // the bucket's role on this node, such as KeptPrimary or KeptCopy
-	Keys     int            `json:"keys"`
-	Bytes    int64          `json:"bytes"`
-	Since    time.Time      `json:"since,omitzero"`  // when the bucket was created, removed or set aside
-	Until    time.Time      `json:"until,omitzero"`  // when the bucket will be deleted
-	Whole    time.Time      `json:"whole,omitzero"`  // when a copy was last known to be up to date
-	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
-	Limits   nats.Limits    `json:"limits,omitzero"` // the bucket's settings
-	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
-
-	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL, KindBlob or KindObjects
-	Bookmark     string    `json:"bookmark,omitempty"`      // a database's position
-	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
-	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored
-	Location     string    `json:"location,omitempty"`      // "s3:NAME" for a blob store whose objects are not on the nodes
-	Cell         uint16    `json:"cell,omitempty"`          // the group that has this part of a namespace
-}
-
-// Group returns the name of the entry's Raft group, such as chat or chat@3.
-func (k Kept) Group() string { return group.Key{Function: k.Function, Cell: k.Cell}.String() }
+// Kept describes a store on one node.
+type Kept = perigee.KeptStore
 
 // selects reports whether a filter is empty, or names a group or its function.
 func selects(filter, name string) bool {

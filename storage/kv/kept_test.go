@@ -85,7 +85,7 @@ func TestExportWritesOneLinePerKey(t *testing.T) {
 	}
 	in, n := json.NewDecoder(&out), 0
 	for ; in.More(); n++ {
-		var e Exported
+		var e perigee.ExportedKey
 		if err := in.Decode(&e); err != nil || string(e.Data()) != want[e.Key] {
 			t.Errorf("%+v, %v", e, err)
 		}

@@ -16,15 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// Copied is the result of CopyToPreview.
-type Copied struct {
-	Stores []Kept   `json:"stores"`          // the stores that were copied, as the source has them
-	Empty  []string `json:"empty,omitempty"` // the preview's other stores, such as "bucket carts"
-	// LeftOut has the numbers of the cells whose jurisdiction excludes this node. Calls to their objects fail in the preview.
-	LeftOut []uint16 `json:"left_out,omitempty"`
-}
-
-func (c *Copied) find(name storeName) *Kept {
+func findCopied(c *perigee.CopiedState, name storeName) *Kept {
 	for i, k := range c.Stores {
 		if name == (storeName{k.Kind, k.Bucket}) {
 			return &c.Stores[i]
@@ -33,9 +25,9 @@ func (c *Copied) find(name storeName) *Kept {
 	return nil
 }
 
-// add sums up the parts of a namespace.
-func (c *Copied) add(k Kept) {
-	total := c.find(storeName{k.Kind, k.Bucket})
+// addCopied sums up the parts of a namespace.
+func addCopied(c *perigee.CopiedState, k Kept) {
+	total := findCopied(c, storeName{k.Kind, k.Bucket})
 	if total == nil {
 		c.Stores = append(c.Stores, k)
 		return
@@ -57,7 +49,7 @@ type provenance struct {
 // CopyToPreview gives a preview that is about to be deployed with the manifest m a copy of another function's data, as of one
 // moment in each cell. This node becomes its primary. Queues, alarms, Workflows and the progress of triggers are left out, so
 // that no work is done twice.
-func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.Manifest) (copied Copied, err error) {
+func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.Manifest) (copied perigee.CopiedState, err error) {
 	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
 		return copied, err
@@ -109,7 +101,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 		return copied, fmt.Errorf("the preview declares none of the stores that %s has on the nodes: use the names in `perigee state ls %[1]s`", source)
 	}
 	for name := range s.ownStores(m) {
-		if copied.find(name) == nil {
+		if findCopied(&copied, name) == nil {
 			copied.Empty = append(copied.Empty, name.String())
 		}
 	}
@@ -184,17 +176,17 @@ func (s *Service) checkCopy(source string, m *perigee.Manifest) (*perigee.Policy
 }
 
 // keepDeclared drops the stores that a manifest does not keep on the nodes, and adds the others to copied.
-func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest, copied *Copied) error {
+func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest, copied *perigee.CopiedState) error {
 	declared := s.ownStores(m)
 	for _, k := range s.describeTx(source, tx) {
 		if name := (storeName{k.Kind, k.Bucket}); declared[name] && k.Location == "" && k.Until.IsZero() {
-			copied.add(k)
+			addCopied(copied, k)
 			continue
 		}
 		now := time.Now()
 		result := tx.Apply(1, &store.Command{ID: store.NewRequestID(now), Time: now.UnixMilli(), Ops: []store.Op{dropOp(k)}})
 		if result.Failure != store.Succeeded {
-			return fmt.Errorf("leave out %s: failure %d", k.Describe(), result.Failure)
+			return fmt.Errorf("leave out %s: failure %d", Describe(k), result.Failure)
 		}
 	}
 	return nil

@@ -26,19 +26,13 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 		if k.Location != "" {
 			fate = "its objects stay there until you delete them"
 		}
-		notices = append(notices, fmt.Sprintf("%s is no longer declared, and %s", k.Describe(), fate))
+		notices = append(notices, fmt.Sprintf("%s is no longer declared, and %s", Describe(k), fate))
 	}
 	return notices
 }
 
-// HasData reports whether the store has any contents. One in an S3 service is assumed to have some.
-func (k Kept) HasData() bool {
-	hasPages := k.Kind == KindSQL && k.Bytes > 0
-	return k.Keys > 0 || hasPages || k.Location != ""
-}
-
-// Describe names the store with its size, as in "database main of shop (12.0 KiB)".
-func (k Kept) Describe() string {
+// Describe names a store with its size, as in "database main of shop (12.0 KiB)".
+func Describe(k Kept) string {
 	size := fmt.Sprintf("%d B", k.Bytes)
 	for i, unit := range []string{"KiB", "MiB", "GiB"} {
 		if scale := int64(1024) << (10 * i); k.Bytes >= scale {

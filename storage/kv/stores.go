@@ -24,11 +24,11 @@ import (
 // Other packages serve SQL databases, blob stores and objects. They are listed and exported here, because that is the same for
 // every kind of data on every copy.
 
-// The values of Kept.Kind. The ID of such an entry is its kind, a colon and its name.
+// The values of Kept.Kind.
 const (
-	KindSQL     = "sql"
-	KindBlob    = "blob"
-	KindObjects = "objects" // a namespace of Durable Objects
+	KindSQL     = perigee.KindSQL
+	KindBlob    = perigee.KindBlob
+	KindObjects = perigee.KindObjects
 )
 
 // fullPercent is the share of its limit from which a store is reported. A large write fails well before the limit is reached.

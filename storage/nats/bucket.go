@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // Info is the metadata stored with a bucket. This package interprets only Limits.
@@ -27,17 +29,8 @@ type Info struct {
 	Removed  int64  `json:"removed,omitempty"` // when the bucket stopped being used; 0 while it is in use
 }
 
-// Limits holds a bucket's limits. A zero field means no limit, unless its comment says otherwise.
-type Limits struct {
-	Age     time.Duration `json:"age,omitempty"`     // an entry expires this long after its last write
-	Size    int64         `json:"size,omitempty"`    // maximum size on disk, in bytes
-	History int           `json:"history,omitempty"` // number of previous values kept per key
-	Forget  time.Duration `json:"forget,omitempty"`  // tombstones expire after this time, although a crash may then restore the deleted value; for 0, see Remembers
-}
-
-// Remembers returns the minimum time for which a deleted key's tombstone is kept, unless the value would have expired
-// by then. A standby that was offline for longer must resynchronize from scratch.
-func (l Limits) Remembers() time.Duration { return cmp.Or(l.Forget, 7*24*time.Hour) }
+// Limits holds a bucket's limits.
+type Limits = perigee.BucketLimits
 
 // Bucket is a set of keys with values. Its methods are safe for concurrent use.
 type Bucket struct {

@@ -28,9 +28,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/billing"
-	"github.com/perigee-edge/perigee/node/trigger/cron"
-	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -50,10 +47,10 @@ type Cluster interface {
 	LookupRequest(ctx context.Context, id string) (admin.RequestLookup, error)
 	Logs(ctx context.Context, function string, q admin.LogsQuery, event func(admin.LogEvent) error) error
 	State(ctx context.Context, function string) (admin.State, error)
-	Queues(ctx context.Context, function string) ([]queue.Status, error)
-	Schedules(ctx context.Context, function string) ([]cron.Status, error)
+	Queues(ctx context.Context, function string) ([]admin.QueueStatus, error)
+	Schedules(ctx context.Context, function string) ([]admin.ScheduleStatus, error)
 	Usage(ctx context.Context, function string) (admin.Usage, error)
-	Budgets(context.Context) ([]billing.State, error)
+	Budgets(context.Context) ([]admin.BudgetState, error)
 	WorkflowCounts(ctx context.Context, function, workflow string) (admin.WorkflowCounts, error)
 	WorkflowInstances(ctx context.Context, function, workflow string, query url.Values) (admin.WorkflowPage, error)
 	WorkflowInstance(ctx context.Context, function, workflow, id string, offset int) (admin.WorkflowInstance, error)

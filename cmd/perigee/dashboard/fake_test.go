@@ -14,10 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/trigger/cron"
-	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -332,16 +329,16 @@ func (c *fakeCluster) State(_ context.Context, function string) (admin.State, er
 	}, c.call()
 }
 
-func (c *fakeCluster) Queues(context.Context, string) ([]queue.Status, error) {
-	return []queue.Status{
+func (c *fakeCluster) Queues(context.Context, string) ([]admin.QueueStatus, error) {
+	return []admin.QueueStatus{
 		{Queue: "orders", Path: "/" + c.text, Waiting: 12, Dead: 2, Oldest: new(time.Now().Add(-3 * time.Minute))},
 		{Queue: "refunds", Path: "/refund", Trouble: "the primary did not respond", Paused: &perigee.Pause{AuthorName: "on-call"}},
 	}, c.call()
 }
 
-func (c *fakeCluster) Schedules(context.Context, string) ([]cron.Status, error) {
+func (c *fakeCluster) Schedules(context.Context, string) ([]admin.ScheduleStatus, error) {
 	now := time.Now()
-	return []cron.Status{{
+	return []admin.ScheduleStatus{{
 		Trigger: perigee.Trigger{Cron: "*/15 * * * *", Path: "/expire"}, Next: now.Add(9 * time.Minute),
 		Runs: []schedule.Run{{Slot: now, Seen: now}, {Slot: now, Ended: now, Status: 200}, {Slot: now, Ended: now, Status: 500}},
 	}}, c.call()
@@ -356,6 +353,6 @@ func (c *fakeCluster) Usage(context.Context, string) (u admin.Usage, err error) 
 	return u, c.call()
 }
 
-func (c *fakeCluster) Budgets(context.Context) ([]billing.State, error) {
-	return []billing.State{{Budget: "function checkout", Month: "2026-12", Terms: perigee.Budget{Amount: "50"}, Spent: 18.4}}, c.call()
+func (c *fakeCluster) Budgets(context.Context) ([]admin.BudgetState, error) {
+	return []admin.BudgetState{{Budget: "function checkout", Month: "2026-12", Terms: perigee.Budget{Amount: "50"}, Spent: 18.4}}, c.call()
 }

@@ -15,10 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/node/trigger/cron"
-	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -165,15 +162,15 @@ func revisionsTab(v *visit, f *admin.FunctionStatus) page {
 func stateTab(v *visit, f *admin.FunctionStatus) page {
 	ttl := v.refreshInterval()
 	buckets := v.stateQuery(f.Name).start(v)
-	queues := query[[]queue.Status]{"queues", f.Name, ttl, func(ctx context.Context, c Cluster) ([]queue.Status, error) { return c.Queues(ctx, f.Name) }}.start(v)
-	schedules := query[[]cron.Status]{"schedules", f.Name, ttl, func(ctx context.Context, c Cluster) ([]cron.Status, error) { return c.Schedules(ctx, f.Name) }}.start(v)
+	queues := query[[]admin.QueueStatus]{"queues", f.Name, ttl, func(ctx context.Context, c Cluster) ([]admin.QueueStatus, error) { return c.Queues(ctx, f.Name) }}.start(v)
+	schedules := query[[]admin.ScheduleStatus]{"schedules", f.Name, ttl, func(ctx context.Context, c Cluster) ([]admin.ScheduleStatus, error) { return c.Schedules(ctx, f.Name) }}.start(v)
 	tab := struct {
 		State         result[admin.State]
 		Primary       *admin.StatePrimary // nil = no primary
 		Cells         []admin.StateCell
 		Own, Internal []kv.Kept
-		Queues        result[[]queue.Status]
-		Schedules     result[[]cron.Status]
+		Queues        result[[]admin.QueueStatus]
+		Schedules     result[[]admin.ScheduleStatus]
 	}{
 		State:     buckets(),
 		Queues:    queues(),
@@ -224,7 +221,7 @@ func (r usageRow) GiBSeconds() string { return formatNumber(float64(r.PageMicros
 
 // budgetRow is a budget that applies to a function.
 type budgetRow struct {
-	billing.State
+	admin.BudgetState
 	Used float64 // fraction of the amount
 }
 
@@ -241,13 +238,13 @@ func (b budgetRow) Health() health {
 
 func usageTab(v *visit, f *admin.FunctionStatus) page {
 	ttl := 2 * v.refreshInterval()
-	budgets := query[[]billing.State]{"budgets", "", ttl, func(ctx context.Context, c Cluster) ([]billing.State, error) { return c.Budgets(ctx) }}.start(v)
+	budgets := query[[]admin.BudgetState]{"budgets", "", ttl, func(ctx context.Context, c Cluster) ([]admin.BudgetState, error) { return c.Budgets(ctx) }}.start(v)
 	u := query[admin.Usage]{"usage", f.Name, ttl, func(ctx context.Context, c Cluster) (admin.Usage, error) { return c.Usage(ctx, f.Name) }}.load(v)
 	tab := struct {
 		Usage   result[admin.Usage]
 		Total   usageRow
 		Regions []usageRow
-		Budgets result[[]billing.State]
+		Budgets result[[]admin.BudgetState]
 		Own     []budgetRow
 	}{
 		Usage:   u,

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/tour"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
@@ -22,7 +23,7 @@ import (
 type savedBucketKey struct {
 	Function string `json:"function"`
 	Bucket   string `json:"bucket"`
-	kv.Exported
+	perigee.ExportedKey
 }
 
 // tracksTriggerProgress reports whether a bucket tracks trigger progress. Such buckets are not saved, so events missed
@@ -79,7 +80,7 @@ func saveState(ctx context.Context, p *admin.UserClient, file string) error {
 			}
 			for in := json.NewDecoder(lines); err == nil; {
 				k := savedBucketKey{Function: b.Function, Bucket: b.Bucket}
-				if err = in.Decode(&k.Exported); err == nil {
+				if err = in.Decode(&k.ExportedKey); err == nil {
 					err = out.Encode(k)
 				}
 			}

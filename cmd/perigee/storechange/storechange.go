@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -30,7 +29,7 @@ const (
 // Cluster is implemented by admin.Client.
 type Cluster interface {
 	State(ctx context.Context, function string) (admin.State, error)
-	Queues(ctx context.Context, function string) ([]queue.Status, error)
+	Queues(ctx context.Context, function string) ([]admin.QueueStatus, error)
 }
 
 // Loss says how soon a change deletes data.
@@ -66,7 +65,7 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 				worst = max(worst, change.loss)
 			}
 			if k.HasData() {
-				warnings = append(warnings, k.Describe()+" "+change.effect)
+				warnings = append(warnings, kv.Describe(k)+" "+change.effect)
 			} else if unknown {
 				warnings = append(warnings, fmt.Sprintf("%s of %s (size unknown) %s", change.table(), live.Name, change.effect))
 			}
@@ -261,8 +260,8 @@ func queueWarnings(ctx context.Context, c Cluster, live, next *perigee.Manifest,
 	}
 	list, err := c.Queues(ctx, live.Name)
 	for _, name := range slices.Sorted(maps.Keys(dropped)) {
-		var q queue.Status
-		if i := slices.IndexFunc(list, func(q queue.Status) bool { return q.Queue == name }); i >= 0 {
+		var q admin.QueueStatus
+		if i := slices.IndexFunc(list, func(q admin.QueueStatus) bool { return q.Queue == name }); i >= 0 {
 			q = list[i]
 		}
 		size := display.Plural(q.Waiting+q.Dead, "message")

@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -28,8 +27,8 @@ func (c cluster) State(context.Context, string) (s admin.State, _ error) {
 	return admin.State{Buckets: kept(""), Databases: kept(kv.KindSQL), Blobs: kept(kv.KindBlob), Objects: kept(kv.KindObjects)}, nil
 }
 
-func (c cluster) Queues(context.Context, string) ([]queue.Status, error) {
-	return []queue.Status{{Queue: "jobs", Waiting: 2, Dead: 1}}, c.err
+func (c cluster) Queues(context.Context, string) ([]admin.QueueStatus, error) {
+	return []admin.QueueStatus{{Queue: "jobs", Waiting: 2, Dead: 1}}, c.err
 }
 
 func newManifest() *perigee.Manifest {

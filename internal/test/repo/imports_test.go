@@ -89,6 +89,29 @@ func TestPurePackagesDoNoIO(t *testing.T) {
 	}
 }
 
+// Other programs import node/admin, and compile everything that it does.
+func TestAdminClientCompilesFewModules(t *testing.T) {
+	const maxModules = 20
+
+	recordRepository(t)
+	out, err := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", "./node/admin").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	modules := slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
+
+	if !slices.Contains(modules, module) || len(modules) > maxModules {
+		t.Errorf("node/admin needs %d modules, want 1 to %d:\n%s", len(modules), maxModules, strings.Join(modules, "\n"))
+	}
+	for _, m := range modules {
+		for _, server := range []string{"raft", "sqlite", "nats", "certmagic", "wazero"} {
+			if strings.Contains(m, server) {
+				t.Errorf("node/admin needs %s, which only a node should", m)
+			}
+		}
+	}
+}
+
 func isStandard(path string) bool {
 	host, _, _ := strings.Cut(path, "/")
 	return !strings.Contains(host, ".")

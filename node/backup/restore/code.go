@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/storage/backupfile"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Serving returns the revision of a function that was serving at the time of the backup.
@@ -76,7 +75,7 @@ func (c *Code) Deploy(ctx context.Context, p *admin.UserClient, m *perigee.Manif
 	}
 	defer archive.Close()
 	opt.Commit = c.rev.Commit
-	opt.Restores = group.OriginalID(c.rev)
+	opt.Restores = c.rev.OriginalID()
 	opt.Force = true // the data waits for the message, even if the same code is live
 	opt.Archive = archive
 	opt.Layer = func(d perigee.Digest) (io.ReadSeekCloser, error) { return os.Open(c.path(d)) }

@@ -119,7 +119,7 @@ func (f *functionRestore) plan(ctx context.Context) error {
 		return fmt.Errorf("%s lacks the state of %s: use another backup", f.source.Path, f.Function)
 	case live == nil && f.dataOnly:
 		return fmt.Errorf("%s is not deployed: leave out --data-only", f.Function)
-	case f.dataOnly, live != nil && group.OriginalID(live.Live) == group.OriginalID(f.saved) && runsAlone(live, live.Live.ID):
+	case f.dataOnly, live != nil && live.Live.OriginalID() == f.saved.OriginalID() && runsAlone(live, live.Live.ID):
 		return nil
 	case f.Admin.Key == nil:
 		return errors.New("restoring code must be signed: add --key, or keep the live revision with --data-only")
@@ -303,7 +303,7 @@ func (f *functionRestore) replaceData(ctx context.Context) error {
 	if f.data == nil {
 		return nil
 	}
-	revision := group.OriginalID(f.saved)
+	revision := f.saved.OriginalID()
 	if f.dataOnly {
 		revision = group.AnyRevision
 	}
@@ -382,7 +382,7 @@ func (f *functionRestore) abandon(ctx context.Context, cause error) error {
 		f.Progress("putting the earlier data of %s back", f.Function)
 		revision := group.AnyRevision
 		if runsAlone(f.live, f.live.Live.ID) { // in case the failed step takes effect after all
-			revision = group.OriginalID(f.live.Live)
+			revision = f.live.Live.OriginalID()
 		}
 		if f.Admin.ReinstateStateFor(ctx, f.Function, revision, f.State.Node, f.State.Copy) == nil {
 			return fmt.Errorf("%w\nthe restore was undone, so %s has its earlier code and data", cause, f.Function)

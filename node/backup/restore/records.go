@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -30,7 +31,7 @@ type importReader struct {
 
 // importRecord is a record of an export or of an undo file.
 type importRecord struct {
-	kv.Exported
+	perigee.ExportedKey
 	Deleted bool
 }
 

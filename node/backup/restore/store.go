@@ -35,12 +35,12 @@ func (d Data) Store(kind, name string) (Store, error) {
 	if i < 0 {
 		var names []string
 		for _, k := range stores {
-			names = append(names, k.Describe())
+			names = append(names, kv.Describe(k))
 		}
 		return Store{}, fmt.Errorf("the backup has no store %s of this kind; it has %s", name, cmp.Or(strings.Join(names, ", "), "none"))
 	}
 	if stores[i].Location != "" {
-		return Store{}, fmt.Errorf("no backup has the objects of %s: use the tools of that service", stores[i].Describe())
+		return Store{}, fmt.Errorf("no backup has the objects of %s: use the tools of that service", kv.Describe(stores[i]))
 	}
 	return Store{stores[i], d}, nil
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Reinstate puts a set-aside copy back into service together with a revision. As in a restore, the data is on hold until that is live.
@@ -22,7 +21,7 @@ func (c *Cluster) Reinstate(ctx context.Context, function string, aside admin.Re
 		return fmt.Errorf("nothing was changed: no running node has revision %s of %s: deploy its code first, and leave out --revision", id, function)
 	}
 	reinstate := func() error {
-		return c.Admin.ReinstateStateFor(ctx, function, group.OriginalID(rev), aside.Node, aside.Copy)
+		return c.Admin.ReinstateStateFor(ctx, function, rev.OriginalID(), aside.Node, aside.Copy)
 	}
 	if runsAlone(live, id) {
 		return reinstate()

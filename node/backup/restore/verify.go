@@ -158,7 +158,7 @@ func (v Verifier) verifyState(ctx context.Context, data Data, verdict *Verdict) 
 			err = data.Export(k, io.Discard)
 		}
 		if err != nil {
-			verdict.note(fmt.Errorf("%s: %w", k.Describe(), err))
+			verdict.note(fmt.Errorf("%s: %w", kv.Describe(k), err))
 		}
 		verdict.Stores++
 		verdict.Bytes += k.Bytes

@@ -18,31 +18,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // MaxCPUTime limits the duration of a CPU profile.
 const MaxCPUTime = 2 * time.Minute
-
-// Report is the state of one node's process.
-type Report struct {
-	Process Process `json:"process"`
-	Metrics string  `json:"metrics"` // a line with the name and the total of each metric
-	Stacks  string  `json:"stacks"`  // the goroutines as text
-
-	// These are in the format of `go tool pprof`, and contain the names of functions.
-	Goroutines []byte `json:"goroutines"`
-	Heap       []byte `json:"heap"`
-	CPU        []byte `json:"cpu,omitempty"` // nil if the duration was 0, or another profile was in progress
-}
-
-// Process describes the program and its settings.
-type Process struct {
-	Build    string         `json:"build"`
-	Go       string         `json:"go"`
-	System   string         `json:"system"`
-	CPUs     int            `json:"cpus"`
-	Settings map[string]any `json:"settings"`
-}
 
 // Collector makes the reports of one node.
 type Collector struct {
@@ -52,7 +32,7 @@ type Collector struct {
 }
 
 // Collect profiles the CPU for the given time, and then returns a report.
-func (c *Collector) Collect(ctx context.Context, cpuTime time.Duration) (*Report, error) {
+func (c *Collector) Collect(ctx context.Context, cpuTime time.Duration) (*admin.DebugReport, error) {
 	if cpuTime < 0 || cpuTime > MaxCPUTime {
 		return nil, fmt.Errorf("invalid duration %v for a CPU profile: use at most %v", cpuTime, MaxCPUTime)
 	}
@@ -74,8 +54,8 @@ func (c *Collector) Collect(ctx context.Context, cpuTime time.Duration) (*Report
 		return nil, err
 	}
 
-	report := &Report{
-		Process: Process{
+	report := &admin.DebugReport{
+		Process: admin.DebugProcess{
 			Build:    c.Build,
 			Go:       runtime.Version(),
 			System:   runtime.GOOS + "/" + runtime.GOARCH,

@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/billing"
 )
 
 // lockedDatabaseWarnings explains the SQLITE_BUSY errors of the databases whose primary is this node.
@@ -61,7 +60,7 @@ func (s *Snapshot) failingInstanceWarnings() (out []admin.Problem) {
 }
 
 // SpentBudgets reports the functions whose budget is spent.
-func SpentBudgets(spent map[string]billing.State) (out []admin.Problem) {
+func SpentBudgets(spent map[string]admin.BudgetState) (out []admin.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(spent)) {
 		b, severity, effect := spent[name], admin.SeverityCritical, "requests to "+name+" are refused with 503"
 		switch b.Terms.Then {

@@ -43,7 +43,7 @@ func (s *StateSurvey) restoreProblems() (out []admin.Problem) {
 func (s *StateSurvey) finishAdvice(fn *perigee.Function, r group.LocalReplica) string {
 	lacksCells := slices.ContainsFunc(group.Cells(s.View, fn.Name), func(c group.Cell) bool { return c.Leader == "" })
 	for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
-		if group.OriginalID(rev) != r.Restore.Revision {
+		if rev.OriginalID() != r.Restore.Revision {
 			continue
 		}
 		promote := fmt.Sprintf("finish it with `perigee promote %s %s --rollout all`", fn.Name, rev.ID)

@@ -5,15 +5,16 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // readReplicas lists the read replicas of a function's state on the nodes that reported.
-func (s *StateSurvey) readReplicas(function string) (list []group.ReadReplica) {
+func (s *StateSurvey) readReplicas(function string) (list []perigee.ReadReplicaStatus) {
 	for _, id := range slices.Sorted(maps.Keys(s.Reports)) {
 		if r, ok := s.Reports[id].ReadReplicas[function]; ok {
-			list = append(list, r)
+			list = append(list, r.ReadReplicaStatus)
 		}
 	}
 	return list

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -170,29 +171,18 @@ func (b runStore) prune(ctx context.Context, function, id string) error {
 	return nil
 }
 
-// Status describes a schedule and its recent runs.
-type Status struct {
-	Function string `json:"function"`
-	perigee.Trigger
-	ID      string         `json:"id"`
-	Next    time.Time      `json:"next"`
-	Runs    []schedule.Run `json:"runs"`              // the latest first
-	Trouble string         `json:"trouble,omitempty"` // why Runs is incomplete; empty if it is complete
-	Paused  *perigee.Pause `json:"paused,omitempty"`  // if set, the run at Next happens only if the pause ends first
-}
-
 // maxListedRuns is the maximum number of runs in a Status.
 const maxListedRuns = 5
 
 // List returns the schedules of a function.
-func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []Status) {
+func (r *Runner) List(ctx context.Context, fn *perigee.Function) (out []admin.ScheduleStatus) {
 	triggers := trigger.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
 	declared := triggers.Declared()
 	for i, t := range declared {
 		if t.Cron == "" || slices.ContainsFunc(declared[:i], t.SameEventSource) {
 			continue
 		}
-		one := Status{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}, Paused: triggers.Pause(t)}
+		one := admin.ScheduleStatus{Function: fn.Name, Trigger: t.Trigger, Runs: []schedule.Run{}, Paused: triggers.Pause(t)}
 		s, err := schedule.Parse(&t.Trigger)
 		if err == nil {
 			one.ID, one.Next = s.ID, s.Next(time.Now())

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -132,7 +133,7 @@ func (w *world) want(what string) {
 // awaitEmptyQueues waits until every delivery is recorded. A stop before that would rightly repeat the delivery.
 func (w *world) awaitEmptyQueues() {
 	w.t.Helper()
-	busy := func(s queue.Status) bool { return s.Waiting > 0 || s.Trouble != "" }
+	busy := func(s admin.QueueStatus) bool { return s.Waiting > 0 || s.Trouble != "" }
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) { // poll interval
 		queues := w.queue.List(w.t.Context(), w.View().Desired.Functions["digest"])
 		if !slices.ContainsFunc(queues, busy) {

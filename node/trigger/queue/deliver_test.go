@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -40,7 +41,7 @@ func (w *world) mustSend(r *Runner, name string, list ...Message) {
 // drain waits until no message is waiting, and returns the number of dead letters.
 func (w *world) drain(r *Runner) (dead int) {
 	w.t.Helper()
-	list := func() []Status { return r.List(w.t.Context(), w.View().Desired.Functions["digest"]) }
+	list := func() []admin.QueueStatus { return r.List(w.t.Context(), w.View().Desired.Functions["digest"]) }
 	until(w.t, "the queues are empty", func() bool {
 		for _, s := range list() {
 			if s.Waiting > 0 || s.Trouble != "" {

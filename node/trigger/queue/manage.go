@@ -14,31 +14,12 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
-
-// Status describes the backlog of a queue.
-type Status struct {
-	Function string     `json:"function"`
-	Queue    string     `json:"queue"`
-	Path     string     `json:"path"` // empty if no trigger receives the messages
-	Waiting  int        `json:"waiting"`
-	Dead     int        `json:"dead"`
-	Oldest   *time.Time `json:"oldest,omitempty"`  // when the oldest waiting message was sent, if known
-	Trouble  string     `json:"trouble,omitempty"` // the error that interrupted counting, if any
-
-	Paused *perigee.Pause `json:"paused,omitempty"`
-}
-
-// Waiting is a queued or dead-lettered message.
-type Waiting struct {
-	queueformat.Message
-	Text   *string `json:"text,omitempty"`   // the body, if it is text
-	Base64 []byte  `json:"base64,omitempty"` // the body, if it is binary
-}
 
 // List reads messages to find the oldest one of each queue, within these limits. The counts come from the storage.
 const (
@@ -47,12 +28,12 @@ const (
 )
 
 // List returns the queues of a function, including those of removed triggers that still have messages.
-func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
+func (r *Runner) List(ctx context.Context, fn *perigee.Function) []admin.QueueStatus {
 	triggers := trigger.ForFunction(r.cfg.View(), fn, r.cfg.Rollout)
-	byName := map[string]*Status{}
-	of := func(queueName string) *Status {
+	byName := map[string]*admin.QueueStatus{}
+	of := func(queueName string) *admin.QueueStatus {
 		if byName[queueName] == nil {
-			byName[queueName] = &Status{Function: fn.Name, Queue: queueName, Paused: triggers.QueuePause(queueName)}
+			byName[queueName] = &admin.QueueStatus{Function: fn.Name, Queue: queueName, Paused: triggers.QueuePause(queueName)}
 		}
 		return byName[queueName]
 	}
@@ -107,7 +88,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 	}
 
-	var out []Status
+	var out []admin.QueueStatus
 	for name, s := range byName {
 		if more {
 			s.Waiting, s.Dead = counts[name], counts[queueformat.Dead(name)]
@@ -117,7 +98,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 		}
 		out = append(out, *s)
 	}
-	slices.SortFunc(out, func(a, b Status) int { return strings.Compare(a.Queue, b.Queue) })
+	slices.SortFunc(out, func(a, b admin.QueueStatus) int { return strings.Compare(a.Queue, b.Queue) })
 	return out
 }
 
@@ -166,10 +147,10 @@ func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f fu
 }
 
 // Peek returns up to limit messages from the start of a queue.
-func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]Waiting, error) {
-	out := []Waiting{}
+func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]admin.QueuedMessage, error) {
+	out := []admin.QueuedMessage{}
 	err := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(_ *nats.Entry, m *queueformat.Message) bool {
-		w := Waiting{Message: *m}
+		w := admin.QueuedMessage{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
 			w.Text = &text
@@ -230,11 +211,6 @@ func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string
 	return n, err
 }
 
-// Changed is the response of Manage to a retry or purge.
-type Changed struct {
-	Messages int `json:"messages"`
-}
-
 const maxPeekMessages = 1000
 
 // Manage serves /{function}/{line} on the primary of the function's state. GET with ?limit=N lists messages.
@@ -252,11 +228,11 @@ func (r *Runner) Manage(w http.ResponseWriter, in *http.Request) {
 	case do == "retry":
 		var n int
 		n, err = r.Retry(ctx, function, queueName, q["id"])
-		out = Changed{n}
+		out = admin.QueueChange{Messages: n}
 	case do == "purge":
 		var n int
 		n, err = r.Purge(ctx, function, queueName, q["id"])
-		out = Changed{n}
+		out = admin.QueueChange{Messages: n}
 	default:
 		copyResponse(w, r.acceptMessages(in, function, queueName, in.Header.Get(trigger.HeaderCallerRegion), nil))
 		return

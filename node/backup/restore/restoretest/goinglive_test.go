@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // routed returns the keys that give a function a host and a residency.
@@ -158,7 +157,7 @@ func TestDeployKeyCannotPassARevisionOffAsRestored(t *testing.T) {
 	deployer := *w.operator
 	deployer.Key = login.Key
 	w.operator = &deployer
-	revision := w.sign(&record.Revision{Manifest: m, Bundle: fn.Live.Bundle, Size: fn.Live.Size, Message: group.RestoredMessage(fn.Live)}, nil)
+	revision := w.sign(&record.Revision{Manifest: m, Bundle: fn.Live.Bundle, Size: fn.Live.Size, Message: perigee.RestoredMessage(fn.Live.OriginalID())}, nil)
 	pointer := w.sign(&record.Pointer{Function: "shop", Revision: record.ID(revision)}, fn.Heads)
 
 	_, err = deployer.Client.Deploy(w.ctx, revision, pointer, http.NoBody, nil)

@@ -24,7 +24,6 @@ import (
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -175,7 +174,7 @@ func (w *world) expect(id perigee.RevisionID, value string) {
 	w.t.Helper()
 	poll.NoError(w.t, time.Minute, "revision "+string(id), func() error {
 		fn, _, err := w.operator.Function(w.ctx, "shop")
-		if err == nil && group.OriginalID(fn.Live) != id {
+		if err == nil && fn.Live.OriginalID() != id {
 			return fmt.Errorf("%s is live", fn.Live.ID)
 		}
 		return err
