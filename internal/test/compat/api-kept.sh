@@ -20,7 +20,7 @@ for u in uses-admin uses-guest; do
 		fault "Go, $u: removed or changed:"; sed -n '1,60s/^/  /p' "$D/err"
 	fi
 done
-(cd "$SRC" && go run "$HERE/tags.go" $(cut -d' ' -f1 "$SURFACE/tags.txt" | uniq)) > "$NOW/tags.txt" || die "failed to list the keys of Go types"
+(cd "$SRC" && go run "$HERE/tags.go" $(cut -d' ' -f1 "$SURFACE/tags.txt" | sort -u)) > "$NOW/tags.txt" || die "failed to list the keys of Go types"
 # A scrape omits the metrics without samples, so package node checks metrics.txt.
 for f in cli http json routes tags; do
 	gone=$(LC_ALL=C comm -23 <(LC_ALL=C sort "$SURFACE/$f.txt") <(LC_ALL=C sort "$NOW/$f.txt"))

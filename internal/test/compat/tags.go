@@ -47,11 +47,12 @@ func main() {
 	}
 }
 
-// printKeys prints the key paths of a type. It stops at public types, which have their own lines, and at recursive ones.
+// printKeys prints the key paths of a type. They include the keys of every nested type, wherever that is defined, so
+// that moving a type changes no path. It stops at recursive types.
 func printKeys(prefix, format string, t types.Type, outer []types.Type) {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
-		if isPrivate(t.Obj()) && !slices.Contains(outer, types.Type(t)) {
+		if !slices.Contains(outer, types.Type(t)) {
 			printKeys(prefix, format, t.Underlying(), append(outer, t))
 		}
 	case interface{ Elem() types.Type }:
@@ -71,8 +72,4 @@ func printKeys(prefix, format string, t types.Type, outer []types.Type) {
 			}
 		}
 	}
-}
-
-func isPrivate(name *types.TypeName) bool {
-	return name.Pkg() != nil && (!name.Exported() || strings.HasPrefix(name.Pkg().Path(), module+"/internal/"))
 }
