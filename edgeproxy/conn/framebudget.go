@@ -2,13 +2,14 @@ package conn
 
 import (
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"net"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // An HTTP/2 client can send an empty frame in 10 ns, but net/http needs 2 µs to read it. Separate limits per frame type
@@ -70,10 +71,10 @@ func (t *FrameBudget) Refund(n int) {
 // frameBudgetConn is an HTTP/2 connection that enforces a FrameBudget.
 type frameBudgetConn struct {
 	net.Conn
-	out                       *batchWriter
-	budget                    *FrameBudget
-	readScanner, writeScanner frameScanner
-	onExhausted               func() // called when the budget is exhausted
+	out            *batchWriter
+	budget         *FrameBudget
+	received, sent flow.FrameParser
+	onExhausted    func() // called when the budget is exhausted
 }
 
 // frameBudgetTLSConn is a frameBudgetConn that exposes its TLS state.
@@ -90,7 +91,7 @@ func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func()
 	t.init(time.Now())
 	limited := &frameBudgetConn{Conn: c, out: newBatchWriter(c, stall), budget: t, onExhausted: ended}
 	if !prefaced {
-		limited.readScanner.bytesToSkip = len(http2.ClientPreface)
+		limited.received.SkipClientPreface()
 	}
 	if _, ok := c.(*tls.Conn); ok {
 		return frameBudgetTLSConn{limited}
@@ -102,7 +103,7 @@ func NewBudgetConn(c net.Conn, stall time.Duration, t *FrameBudget, ended func()
 func (c *frameBudgetConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	var due int64
-	c.readScanner.scan(p[:n], func(f http2.FrameHeader) { due += frameCost(f) })
+	c.received.Parse(p[:n], func(f http2.FrameHeader, _ uint32) { due += frameCost(f) })
 	if due > 0 && !c.budget.spend(due) {
 		c.onExhausted()
 		c.out.fail(errFrameBudgetExhausted)
@@ -114,7 +115,7 @@ func (c *frameBudgetConn) Read(p []byte) (int, error) {
 // Write sends p and refunds budget for the response frames in it.
 func (c *frameBudgetConn) Write(p []byte) (int, error) {
 	var back int
-	c.writeScanner.scan(p, func(f http2.FrameHeader) {
+	c.sent.Parse(p, func(f http2.FrameHeader, _ uint32) {
 		switch {
 		case f.Type == http2.FrameHeaders:
 			back += headersFrameRefund
@@ -146,31 +147,4 @@ func frameCost(f http2.FrameHeader) int64 {
 		return baseFrameCost * (1 + int64(f.Length/6)) // each setting may resize every stream's window
 	}
 	return baseFrameCost
-}
-
-// frameScanner finds the frame headers in an HTTP/2 byte stream (RFC 9113, section 4.1).
-type frameScanner struct {
-	header      [9]byte
-	headerBytes int
-	bytesToSkip int // bytes until the next header
-}
-
-func (w *frameScanner) scan(p []byte, each func(http2.FrameHeader)) {
-	for len(p) > 0 {
-		if n := min(w.bytesToSkip, len(p)); n > 0 {
-			w.bytesToSkip -= n
-			p = p[n:]
-			continue
-		}
-		n := copy(w.header[w.headerBytes:], p)
-		p = p[n:]
-		w.headerBytes += n
-		if w.headerBytes < len(w.header) {
-			return
-		}
-		w.headerBytes = 0
-		size := binary.BigEndian.Uint32(w.header[:4]) >> 8
-		w.bytesToSkip = int(size)
-		each(http2.FrameHeader{Length: size, Type: http2.FrameType(w.header[3]), Flags: http2.Flags(w.header[4])})
-	}
 }

@@ -42,17 +42,3 @@ func TestClientMayReadLargeFramesInSmallPieces(t *testing.T) {
 		}
 	}
 }
-
-func TestFrameScannerFindsSameFramesAtAnyChunkSize(t *testing.T) {
-	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
-	for size := 1; size <= len(stream); size++ {
-		var w frameScanner
-		var kinds []http2.FrameType
-		for at := 0; at < len(stream); at += size {
-			w.scan([]byte(stream[at:min(len(stream), at+size)]), func(f http2.FrameHeader) { kinds = append(kinds, f.Type) })
-		}
-		if len(kinds) != 3 || kinds[0] != http2.FrameData || kinds[1] != http2.FrameSettings || kinds[2] != http2.FramePing {
-			t.Errorf("in pieces of %d: %v", size, kinds)
-		}
-	}
-}

@@ -28,7 +28,6 @@ const (
 	spareConnWindow = InitialStreamWindow // stays free for further uploads
 	maxUploads      = 1000                // tracked per connection; far above the server's stream limit
 
-	frameHeaderBytes   = 9
 	defaultHTTP2Window = 65535
 )
 
@@ -39,10 +38,10 @@ var errWindowExceeded = errors.New("the client exceeded the HTTP/2 flow control 
 type http2Conn struct {
 	net.Conn
 	account *Account
-	in      frameParser // belongs to the reader
+	in      FrameParser // belongs to the reader
 
 	writeMu       sync.Mutex // held during a write; guards the next three fields
-	out           frameParser
+	out           FrameParser
 	lowered       bool // the server's initial windows have been replaced
 	inHeaderBlock bool // no other frame may be sent now
 
@@ -78,7 +77,7 @@ func NewHTTP2Conn(c net.Conn, account *Account, prefaced bool) net.Conn {
 		uploads: map[uint32]*upload{},
 	}
 	if !prefaced {
-		h.in.skip = len(http2.ClientPreface)
+		h.in.SkipClientPreface()
 	}
 	if state, ok := c.(tlsStater); ok {
 		return http2TLSConn{h, state}
@@ -92,7 +91,7 @@ func (c *http2Conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	waiting := len(c.grants) > 0
-	c.in.parse(p[:n], c.received)
+	c.in.Parse(p[:n], c.received)
 	if c.credit < 0 {
 		return 0, errWindowExceeded
 	}
@@ -135,7 +134,7 @@ func (c *http2Conn) Write(p []byte) (n int, err error) {
 	}
 	var grants []byte
 	c.mu.Lock()
-	c.out.parse(p, func(f http2.FrameHeader, increment uint32) {
+	c.out.Parse(p, func(f http2.FrameHeader, increment uint32) {
 		if initial && f.Type == http2.FrameWindowUpdate {
 			initial = false // credit includes this one from the start
 			return
@@ -236,48 +235,4 @@ func (c *http2Conn) grant(id uint32, n int64) {
 func (c *http2Conn) Close() error {
 	c.account.Close()
 	return c.Conn.Close()
-}
-
-// frameParser finds the frames in an HTTP/2 byte stream (RFC 9113, section 4.1).
-type frameParser struct {
-	head [frameHeaderBytes + 4]byte // the header, and the payload of a WINDOW_UPDATE
-	have int
-	skip int // bytes until the next header
-}
-
-func (r *frameParser) atBoundary() bool { return r.have == 0 && r.skip == 0 }
-
-// parse calls each for every frame whose header ends in p. increment is 0 except for a WINDOW_UPDATE.
-func (r *frameParser) parse(p []byte, each func(f http2.FrameHeader, increment uint32)) {
-	for len(p) > 0 {
-		if n := min(r.skip, len(p)); n > 0 {
-			r.skip, p = r.skip-n, p[n:]
-			continue
-		}
-		want := frameHeaderBytes
-		if r.have >= frameHeaderBytes {
-			want = len(r.head)
-		}
-		n := copy(r.head[r.have:want], p)
-		if r.have, p = r.have+n, p[n:]; r.have < want {
-			return
-		}
-		switch f := parseFrameHeader(r.head[:]); {
-		case f.Type != http2.FrameWindowUpdate || f.Length != 4:
-			r.have, r.skip = 0, int(f.Length)
-			each(f, 0)
-		case r.have == len(r.head):
-			r.have = 0
-			each(f, binary.BigEndian.Uint32(r.head[frameHeaderBytes:])&(1<<31-1))
-		}
-	}
-}
-
-func parseFrameHeader(b []byte) http2.FrameHeader {
-	return http2.FrameHeader{
-		Length:   binary.BigEndian.Uint32(b) >> 8,
-		Type:     http2.FrameType(b[3]),
-		Flags:    http2.Flags(b[4]),
-		StreamID: binary.BigEndian.Uint32(b[5:]) & (1<<31 - 1),
-	}
 }

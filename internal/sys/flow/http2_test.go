@@ -143,9 +143,9 @@ func FuzzFrameParser(f *testing.F) {
 	f.Add([]byte("\x00\x00\x04\x08\x00\x00\x00\x00\x01\x00\x00\x10\x00\x00\x00\x01\x00\x01\x00\x00\x00\x01x"), uint8(3))
 	f.Fuzz(func(t *testing.T, b []byte, size uint8) {
 		find := func(size int) (found []uint32) {
-			var r frameParser
+			var r FrameParser
 			for piece := range slices.Chunk(b, size) {
-				r.parse(piece, func(f http2.FrameHeader, increment uint32) { found = append(found, f.Length, f.StreamID, increment) })
+				r.Parse(piece, func(f http2.FrameHeader, increment uint32) { found = append(found, f.Length, f.StreamID, increment) })
 			}
 			return found
 		}
@@ -153,4 +153,18 @@ func FuzzFrameParser(f *testing.F) {
 			t.Errorf("found %v in one piece and %v in several", whole, split)
 		}
 	})
+}
+
+func TestFrameParserFindsSameFramesAtAnyChunkSize(t *testing.T) {
+	stream := "\x00\x00\x02\x00\x01\x00\x00\x00\x01ab" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x08\x06\x00\x00\x00\x00\x0012345678"
+	for size := 1; size <= len(stream); size++ {
+		var w FrameParser
+		var kinds []http2.FrameType
+		for at := 0; at < len(stream); at += size {
+			w.Parse([]byte(stream[at:min(len(stream), at+size)]), func(f http2.FrameHeader, _ uint32) { kinds = append(kinds, f.Type) })
+		}
+		if len(kinds) != 3 || kinds[0] != http2.FrameData || kinds[1] != http2.FrameSettings || kinds[2] != http2.FramePing {
+			t.Errorf("in pieces of %d: %v", size, kinds)
+		}
+	}
 }
