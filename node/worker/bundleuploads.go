@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle/transfer"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -149,21 +150,9 @@ func (r *Replicator) TakeUpload(ctx context.Context, rev *perigee.Revision, offs
 		return err
 	}
 	defer rebuilt.Close()
-	return r.store.AppendUpload(ctx, upload, offset, checkedReader{rebuilt, func() error { return r.checkUploadNeeded(upload) }})
-}
 
-// checkedReader fails as soon as check does. Without it, an upload could write to its deleted file for hours.
-type checkedReader struct {
-	r     io.Reader
-	check func() error
-}
-
-func (c checkedReader) Read(b []byte) (int, error) {
-	n, err := c.r.Read(b)
-	if refusal := c.check(); refusal != nil {
-		return 0, refusal
-	}
-	return n, err
+	// Without the check, an upload could write to its deleted file for hours.
+	return r.store.AppendUpload(ctx, upload, offset, flow.CheckedReader(rebuilt, func() error { return r.checkUploadNeeded(upload) }))
 }
 
 // CommitUpload stores the bundle that the author of rev has uploaded. The caller protects it with Use.

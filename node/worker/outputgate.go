@@ -1,12 +1,12 @@
 package worker
 
 import (
-	"io"
 	"net/http"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/runtime/host/guestlimit"
 )
 
@@ -50,20 +50,7 @@ func gateRequest(r *http.Request, writes bool) (*http.Request, error) {
 	isStreamed := r.Body != nil && r.Body != http.NoBody && r.GetBody == nil
 	if s != nil && isStreamed {
 		r = r.WithContext(ctx)
-		r.Body = gatedBody{r.Body, await}
+		r.Body = flow.CheckedBody(r.Body, await)
 	}
 	return r, nil
-}
-
-type gatedBody struct {
-	io.ReadCloser
-	await func() error
-}
-
-func (b gatedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if err := b.await(); err != nil {
-		return 0, err
-	}
-	return n, err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/bookmark"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -270,10 +271,10 @@ func (r *reader) readFeed(ctx context.Context, primary perigee.NodeID, db *repli
 	if resp.StatusCode != http.StatusOK {
 		return ResponseError(resp)
 	}
-	return db.Follow(checkedReader{io.TeeReader(resp.Body, r), func() error {
+	return db.Follow(flow.CheckedReader(io.TeeReader(resp.Body, r), func() error {
 		stall.Reset(patience)
 		return r.checkReadReplica(r.cfg.View(), r.function, r.cfg.Self)
-	}})
+	}))
 }
 
 // Write counts a part of the feed. A resting copy has no ticker, and an import could fill the disk before its next review.
@@ -358,9 +359,6 @@ func (s *Service) serveFeed(r *http.Request, peer perigee.NodeClaims) (*http.Res
 	go func() { in.CloseWithError(g.Feed(r.Context(), position, in, max(lifetime, feedLifetime))) }() // ends with the request or the replica
 	resp := Respond(r, http.StatusOK, http.Header{}, nil)
 	resp.Header.Del("Content-Length")
-	resp.ContentLength, resp.Body = -1, struct {
-		io.Reader
-		io.Closer
-	}{checkedReader{out, func() error { return s.checkReadReplica(s.cfg.View(), function, peer) }}, out}
+	resp.ContentLength, resp.Body = -1, flow.CheckedBody(out, func() error { return s.checkReadReplica(s.cfg.View(), function, peer) })
 	return resp, nil
 }

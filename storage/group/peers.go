@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/storage/replica"
 )
 
@@ -216,14 +217,14 @@ func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.
 		defer claim.Release()
 		body = claim.Reader(body)
 	}
-	response, err := st.Replicas.Serve(r.Context(), peer.ID, kind, key.String(), checkedReader{body, func() error {
+	response, err := st.Replicas.Serve(r.Context(), peer.ID, kind, key.String(), flow.CheckedReader(body, func() error {
 		if kind == replica.CallSnapshot {
 			if err := s.cfg.Full(); err != nil {
 				return err
 			}
 		}
 		return checkReplicaCall(s.cfg.View(), kind, key, peer.ID, s.cfg.Self.ID)
-	}})
+	}))
 	return Respond(r, http.StatusOK, http.Header{}, response), err
 }
 
@@ -241,20 +242,6 @@ func checkReplicaCall(v *perigee.View, kind replica.CallKind, key Key, from, to 
 		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", to, key)
 	}
 	return nil
-}
-
-// checkedReader ends a long stream when the conditions under which it was accepted no longer hold.
-type checkedReader struct {
-	io.Reader
-	check func() error
-}
-
-func (r checkedReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	if err := r.check(); err != nil {
-		return 0, err
-	}
-	return n, err
 }
 
 // maxResponseBytes bounds the responses that RequestFromPeer reads. The largest is a part of a dump.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -32,10 +33,7 @@ func stream(h http.Handler, r *http.Request, check func() error) (*http.Response
 		h.ServeHTTP(w, r)
 	}()
 	<-w.started
-	return &http.Response{StatusCode: w.Code, Header: w.Header(), Body: struct {
-		io.Reader
-		io.Closer
-	}{checkedReader{body, check}, body}}, nil
+	return &http.Response{StatusCode: w.Code, Header: w.Header(), Body: flow.CheckedBody(body, check)}, nil
 }
 
 type pipeResponse struct {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
@@ -302,7 +303,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	defer r.Body.Close()
 	mux := http.NewServeMux()
 	to.groups.Handle(mux)
-	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, viewtest.Claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
+	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, viewtest.Claims(l.from)), r.Method, r.URL.RequestURI(), flow.CheckedReader(r.Body, connected))
 	in.Header, in.ContentLength = r.Header, r.ContentLength
 	if strings.HasPrefix(r.URL.Path, "/state/feed/") {
 		if see := l.w.onFeed.Load(); see != nil {
@@ -316,7 +317,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("the response was lost")
 	}
 	resp := out.Result()
-	resp.Body = io.NopCloser(checkedReader{resp.Body, r.Context().Err}) // like a real transport, whose body fails after a cancellation
+	resp.Body = io.NopCloser(flow.CheckedReader(resp.Body, r.Context().Err)) // like a real transport, whose body fails after a cancellation
 	return resp, connected()
 }
 
@@ -338,18 +339,4 @@ func (w *world) ask(from perigee.NodeID, method, url, body string, header ...str
 		w.t.Fatal(err)
 	}
 	return resp.StatusCode, text.String(), resp.Header
-}
-
-// checkedReader fails as soon as check does.
-type checkedReader struct {
-	io.Reader
-	check func() error
-}
-
-func (r checkedReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	if err := r.check(); err != nil {
-		return 0, err
-	}
-	return n, err
 }

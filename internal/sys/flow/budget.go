@@ -1,6 +1,9 @@
 // Package flow bounds the memory that connections use for data in transit. A receive window must cover the data that
 // arrives in one round trip, but a reader that stalls leaves a full window in memory. Windows therefore start small,
 // and grow out of a shared Budget.
+//
+// The package also has the small types that watch such data: a parser of HTTP/2 frames, a reader that a check can end,
+// and a recorder of responses.
 package flow
 
 import (

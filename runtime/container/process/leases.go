@@ -6,6 +6,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // An instance with an Attribution may read under a lease, and reuse a proof of leadership. This file covers the inputs and outputs
@@ -91,26 +92,12 @@ func (a *attribution) watchConnection(ctx context.Context, sent, received io.Rea
 }
 
 func (a *attribution) asOutput(ctx context.Context, r io.Reader, reads *scope.Leases) io.Reader {
-	return checkedReader{r, func() error { return a.awaitLeases(ctx, reads) }}
+	return flow.CheckedReader(r, func() error { return a.awaitLeases(ctx, reads) })
 }
 
 func (a *attribution) asInput(r io.Reader) io.Reader {
-	return checkedReader{r, func() error {
+	return flow.CheckedReader(r, func() error {
 		a.inputs.Add(1)
 		return nil
-	}}
-}
-
-// checkedReader calls a function before it passes on the result of each read.
-type checkedReader struct {
-	io.Reader
-	check func() error
-}
-
-func (r checkedReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	if err := r.check(); err != nil {
-		return 0, err
-	}
-	return n, err
+	})
 }
