@@ -1,10 +1,11 @@
 package roundtrip
 
 import (
-	"container/list"
 	"context"
 	"strings"
 	"sync"
+
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // Shared attributes the calls of a process that serves concurrent requests, and does not say for which it calls.
@@ -17,13 +18,7 @@ type Shared struct {
 	mu       sync.Mutex // guards the fields below
 	front    *Trace     // the Trace that host services report to
 	clock    int        // counts arrivals and replies
-	requests list.List  // the *sharedRequest values, ordered by freeSince
-	byTrace  map[*Trace]*list.Element
-}
-
-type sharedRequest struct {
-	trace     *Trace
-	freeSince int // the clock at its arrival or its latest reply
+	requests reqctx.Callers[*Trace, int]
 }
 
 // Context returns the context for a call or a connection of the process.
@@ -43,11 +38,8 @@ func (s *Shared) Enter(t *Trace) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.byTrace == nil {
-		s.byTrace = map[*Trace]*list.Element{}
-	}
 	s.clock++
-	s.byTrace[t] = s.requests.PushBack(&sharedRequest{t, s.clock})
+	s.requests.Add(t, s.clock)
 }
 
 // Leave removes a request that Enter has added.
@@ -57,8 +49,7 @@ func (s *Shared) Leave(t *Trace) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.requests.Remove(s.byTrace[t])
-	delete(s.byTrace, t)
+	s.requests.Remove(t)
 }
 
 func (s *Shared) begin(destination string) Call {
@@ -66,8 +57,8 @@ func (s *Shared) begin(destination string) Call {
 	defer s.mu.Unlock()
 	// A page without calls may run where its callees would refuse it, so each possible caller has to report this one.
 	if strings.HasPrefix(destination, Function("")) {
-		for t := range s.byTrace {
-			t.Begin(destination)
+		for r := range s.requests.LatestFirst() {
+			r.Request.Begin(destination)
 		}
 	}
 	return Call{trace: s.front, step: s.clock, name: destination}
@@ -76,12 +67,11 @@ func (s *Shared) begin(destination string) Call {
 func (s *Shared) end(c Call, roundTrips int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for e := s.requests.Back(); e != nil; e = e.Prev() {
-		if r := e.Value.(*sharedRequest); r.freeSince <= c.step {
-			r.trace.Begin(c.name).End(roundTrips)
+	for r := range s.requests.LatestFirst() {
+		if r.FreeSince <= c.step {
+			r.Request.Begin(c.name).End(roundTrips)
 			s.clock++
-			r.freeSince = s.clock
-			s.requests.MoveToBack(e)
+			s.requests.Replied(r, s.clock)
 			return
 		}
 	}
@@ -92,10 +82,9 @@ func (s *Shared) end(c Call, roundTrips int) {
 func (s *Shared) waitingFor(c Call) (t *Trace) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for e := s.requests.Back(); e != nil; e = e.Prev() {
-		r := e.Value.(*sharedRequest)
-		t = r.trace
-		if r.freeSince <= c.step {
+	for r := range s.requests.LatestFirst() {
+		t = r.Request
+		if r.FreeSince <= c.step {
 			break
 		}
 	}
@@ -109,8 +98,8 @@ func (t *Trace) request() *Trace {
 	}
 	t.shared.mu.Lock()
 	defer t.shared.mu.Unlock()
-	if last := t.shared.requests.Back(); last != nil {
-		return last.Value.(*sharedRequest).trace
+	for r := range t.shared.requests.LatestFirst() {
+		return r.Request
 	}
 	return nil
 }

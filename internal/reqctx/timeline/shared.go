@@ -1,10 +1,11 @@
 package timeline
 
 import (
-	"container/list"
 	"context"
 	"sync"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // Shared attributes the calls of an instance that serves concurrent requests, and does not say for which it calls. Its
@@ -16,14 +17,7 @@ import (
 type Shared struct {
 	mu       sync.Mutex // guards the fields below
 	front    *Timeline  // the Timeline that host services report to
-	requests list.List  // the *sharedRequest values, ordered by freeSince
-	places   map[*Timeline]*list.Element
-}
-
-type sharedRequest struct {
-	timeline  *Timeline
-	joined    time.Time
-	freeSince time.Time // its arrival or its latest reply
+	requests reqctx.Callers[*Timeline, time.Time]
 }
 
 // Context returns the context for the instance's calls.
@@ -44,13 +38,7 @@ func (s *Shared) Join(t *Timeline) {
 	t.Enter(Instance)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.places == nil {
-		s.places = map[*Timeline]*list.Element{}
-	}
-	if s.places[t] == nil {
-		now := time.Now()
-		s.places[t] = s.requests.PushBack(&sharedRequest{t, now, now})
-	}
+	s.requests.Add(t, time.Now())
 }
 
 // Leave removes a request, if it has joined.
@@ -60,32 +48,27 @@ func (s *Shared) Leave(t *Timeline) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if place := s.places[t]; place != nil {
-		s.requests.Remove(place)
-		delete(s.places, t)
-	}
+	s.requests.Remove(t)
 }
 
 func (s *Shared) end(call Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var caller *list.Element
-	for e := s.requests.Back(); e != nil; e = e.Prev() {
-		r := e.Value.(*sharedRequest)
-		if !r.joined.After(call.began) {
-			caller = e
+	var caller *reqctx.Caller[*Timeline, time.Time]
+	for r := range s.requests.LatestFirst() {
+		if !r.Arrived.After(call.began) {
+			caller = r
 		}
-		if !r.freeSince.After(call.began) {
+		if !r.FreeSince.After(call.began) {
 			break
 		}
 	}
 	if caller == nil { // the call is background work
 		return
 	}
-	r, now := caller.Value.(*sharedRequest), time.Now()
-	r.timeline.moveToCall(call, min(now.Sub(call.began), now.Sub(r.freeSince)))
-	r.freeSince = now
-	s.requests.MoveToBack(caller)
+	now := time.Now()
+	caller.Request.moveToCall(call, min(now.Sub(call.began), now.Sub(caller.FreeSince)))
+	s.requests.Replied(caller, now)
 }
 
 func (t *Timeline) moveToCall(call Span, d time.Duration) {
