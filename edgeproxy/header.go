@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // internalHeaderPrefix is the prefix of headers that only nodes may set.
@@ -49,17 +51,6 @@ const (
 // from client requests, so clients cannot call RPC methods.
 const HeaderService = "X-Perigee-Service"
 
-// isHopByHopHeader reports whether a header applies only to one connection (RFC 9110, section 7.6.1, plus common
-// extensions).
-func isHopByHopHeader(name string) bool {
-	switch name {
-	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization",
-		"Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
-		return true
-	}
-	return false
-}
-
 // isStrippedClientHeader reports whether a header must be stripped from client requests. That includes hop-by-hop
 // headers, reserved headers, headers that identify the client, and "Proxy", which CGI programs mistake for their
 // proxy setting. It also catches spellings such as "X_Y" and "X.Y", which some programs treat as "X-Y".
@@ -87,7 +78,7 @@ func isStrippedClientHeader(name string) bool {
 			return true
 		}
 	}
-	return isHopByHopHeader(name)
+	return reqctx.IsHopByHopHeader(name)
 }
 
 // stripFunctionOnlyHeaders deletes the headers that functions may send to each other, but that clients must not send.
@@ -182,7 +173,7 @@ func stripResponseHeaders(h http.Header) {
 		dropConnectionHeaders(h, connection)
 	}
 	for name := range h {
-		if isHopByHopHeader(name) || strings.HasPrefix(name, internalHeaderPrefix) {
+		if reqctx.IsHopByHopHeader(name) || strings.HasPrefix(name, internalHeaderPrefix) {
 			delete(h, name)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 )
@@ -269,16 +270,6 @@ func hasGatewayAddress(h http.Header) bool {
 	return h[gatewayHeaderPrefix+"Request-Id"] != nil && (client == "" || client == h.Get(connectingIPHeader))
 }
 
-// isHopByHopHeader reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common
-// practice.
-func isHopByHopHeader(name string) bool {
-	switch name {
-	case "Connection", "Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "Te", "Transfer-Encoding", "Upgrade", "Http2-Settings":
-		return true
-	}
-	return false
-}
-
 // isGRPC reports whether a request is gRPC, which requires HTTP/2 and so uses prior knowledge without TLS. It excludes
 // gRPC-Web, which works over HTTP/1.
 func isGRPC(h http.Header) bool {
@@ -293,7 +284,7 @@ const gatewayHeaderPrefix = "Perigee-"
 func endToEndHeaders(h http.Header) http.Header {
 	out := make(http.Header, len(h))
 	for name, values := range h {
-		if !isHopByHopHeader(name) && !strings.HasPrefix(http.CanonicalHeaderKey(name), gatewayHeaderPrefix) {
+		if !reqctx.IsHopByHopHeader(name) && !strings.HasPrefix(http.CanonicalHeaderKey(name), gatewayHeaderPrefix) {
 			out[name] = values
 		}
 	}
