@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
@@ -271,12 +270,4 @@ func (w *upgradeWriter) WriteHeader(status int) {
 		status = http.StatusSwitchingProtocols
 	}
 	w.ResponseWriter.WriteHeader(status)
-}
-
-// requestTarget returns the path and the query of a request as the client has sent them.
-func requestTarget(r *http.Request) string {
-	u := *r.URL
-	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
-	origin.KeepRawPath(&u)
-	return u.RequestURI()
 }

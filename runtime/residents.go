@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
@@ -204,7 +205,7 @@ func (r *Runtime) startResident(s *resident) {
 
 func (s *resident) post(req *http.Request) (*mailbox.Request, error) {
 	for {
-		posted, err := s.mailbox.Post(req, requestTarget(req), req.Header.Get(abi.RequestID))
+		posted, err := s.mailbox.Post(req, origin.RequestTarget(req.URL), req.Header.Get(abi.RequestID))
 		if !errors.Is(err, mailbox.ErrNoMemory) || !(residentBudget{s.runtime, s.rev}).makeRoom(s) {
 			return posted, err
 		}

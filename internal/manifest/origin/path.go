@@ -52,3 +52,11 @@ func escapePath(raw string) string {
 }
 
 var escapePattern = regexp.MustCompile(`%[0-9A-Fa-f]{2}|[|^%]`)
+
+// RequestTarget returns the path and the query of a request's URL as the client sent them.
+func RequestTarget(request *url.URL) string {
+	u := *request
+	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
+	KeepRawPath(&u)
+	return u.RequestURI()
+}

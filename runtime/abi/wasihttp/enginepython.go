@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
@@ -33,7 +34,7 @@ func requestHead(c *Call, _ *hostcall.Call) (any, error) {
 		scheme = "\nhttps\n"
 	}
 	b := make([]byte, 0, 1024)
-	b = append(b, r.Method+scheme+r.Host+"\n"+requestURI(r)...)
+	b = append(b, r.Method+scheme+r.Host+"\n"+origin.RequestTarget(r.URL)...)
 	return appendHeaderLines(b, requestHeader(r)), nil
 }
 

@@ -22,7 +22,7 @@ var httpFunctions = slices.Concat(headerFieldsFunctions, incomingHTTPFunctions, 
 
 var incomingHTTPFunctions = []hostFunction{
 	{"[method]incoming-request.method", "ii:", func(c *Call, p []uint64) { c.putMethod(p[1], c.Request.Method) }},
-	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], requestURI(c.Request)) }},
+	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], origin.RequestTarget(c.Request.URL)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
 		c.putUint8(p[1], 1)
 		c.putUint8(p[1]+4, 0)
@@ -129,14 +129,6 @@ func isSecure(r *http.Request) bool {
 		return proto == "https"
 	}
 	return r.TLS != nil
-}
-
-// requestURI is the path and query of a request.
-func requestURI(r *http.Request) string {
-	u := *r.URL
-	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
-	origin.KeepRawPath(&u)
-	return u.RequestURI()
 }
 
 // httpMethods lists the cases of the method variant, except the final other(string).
@@ -283,7 +275,7 @@ var headerFieldsFunctions = []hostFunction{
 		c.putHandle(p[2], f)
 	}},
 	{"[method]fields.get", "iiii:", func(c *Call, p []uint64) {
-		c.putFieldValues(p[3], getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2])))
+		c.putStrings(p[3], getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2])))
 	}},
 	{"[method]fields.has", "iii:i", func(c *Call, p []uint64) {
 		has := len(getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2]))) > 0
@@ -335,11 +327,4 @@ func listFields(c *Call, p []uint64) {
 		}
 	}
 	c.putPairs(p[1], pairs)
-}
-
-func (c *Call) putFieldValues(p uint64, values []string) {
-	at := c.putArray(p, len(values), 8, 4)
-	for i, v := range values {
-		putList(c, at+8*uint64(i), v)
-	}
 }

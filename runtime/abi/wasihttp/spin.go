@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/manifest/spin"
 )
 
@@ -27,7 +28,7 @@ func (c *Call) routeSpinRequest() bool {
 	}
 
 	r := *c.Request
-	uri := requestURI(&r)
+	uri := origin.RequestTarget(r.URL)
 	path, _, _ := strings.Cut(uri, "?")
 	r.Header = env.Match(path)
 	if r.Header == nil {

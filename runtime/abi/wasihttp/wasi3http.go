@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -62,7 +63,7 @@ func wasi3TimeoutAccessors(name string) []hostFunction {
 func getAndDeleteField(c *Call, p []uint64) {
 	f, name := getResource[*headerFields](c, p[0]), c.readString(p[1], p[2])
 	c.modifyHeaders(f, name, nil, p[3], 4, func() error {
-		c.putFieldValues(p[3]+4, f.Values(name))
+		c.putStrings(p[3]+4, f.Values(name))
 		f.Remove(name)
 		return nil
 	})
@@ -113,7 +114,7 @@ func (c *Call) clientRequest() *outgoingRequest {
 		method:    c.Request.Method,
 		scheme:    "http",
 		authority: c.Request.Host,
-		path:      requestURI(c.Request),
+		path:      origin.RequestTarget(c.Request.URL),
 	}
 	if isSecure(c.Request) {
 		r.scheme = "https"
