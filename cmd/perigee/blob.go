@@ -7,11 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"net/http"
 	"net/url"
 	"os"
-	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -24,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -194,7 +193,8 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 
 			show := display.NewProgress(cmd.ErrOrStderr())
 			r := blobRequest(http.MethodPut, url.Values{"key": {args[2]}}, show.StartTransfer("sending the object", size).Reader(body))
-			if r.ContentLength, mediaType = size, cmp.Or(mediaType, mime.TypeByExtension(path.Ext(args[2]))); mediaType != "" {
+			r.ContentLength = size
+			if mediaType := cmp.Or(mediaType, assets.MediaType(args[2])); mediaType != "" {
 				r.Header.Set("Content-Type", mediaType)
 			}
 

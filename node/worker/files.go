@@ -151,7 +151,7 @@ func (s *staticSite) servePath(w http.ResponseWriter, r *http.Request, clientPat
 // the browser would misinterpret the HTML. Neither should dot paths such as /.well-known/ and /.env, where clients rely
 // on a 404.
 func isHTMLPagePath(p string) bool {
-	kind := mediaType(p)
+	kind := assets.MediaType(p)
 	return (kind == "" || strings.HasPrefix(kind, "text/html")) && !strings.Contains(p, "/.")
 }
 
@@ -242,7 +242,7 @@ func (s *staticSite) sanitizeConditionalHeaders(r *http.Request) *http.Request {
 
 // detectContentType returns a file's media type based on its name, falling back to content sniffing.
 func detectContentType(name string, content io.ReadSeeker) string {
-	if t := mediaType(name); t != "" {
+	if t := assets.MediaType(name); t != "" {
 		return t
 	}
 	var head [512]byte

@@ -8,13 +8,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"html/template"
-	"mime"
 	"net/http"
-	"path"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/runtime/host/assets"
 )
 
 //go:embed templates static
@@ -147,7 +146,7 @@ func serveStatic(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}
-	w.Header().Set("Content-Type", mime.TypeByExtension(path.Ext(r.URL.Path)))
+	w.Header().Set("Content-Type", assets.MediaType(r.URL.Path))
 	writeCompressed(w, r, http.StatusOK, body)
 }
 

@@ -1,4 +1,4 @@
-package worker
+package assets
 
 import (
 	"path"
@@ -34,8 +34,8 @@ var mediaTypes = map[string]string{
 	".ppt": "application/vnd.ms-powerpoint", ".pptx": "application/vnd.openxmlformats-officedocument.presentationml.presentation", ".odp": "application/vnd.oasis.opendocument.presentation",
 }
 
-// mediaType returns the media type for a file name, or "" if the content must be sniffed.
-func mediaType(name string) string {
+// MediaType returns the media type for a file name, or "" if the content must be sniffed.
+func MediaType(name string) string {
 	if path.Base(name) == "apple-app-site-association" { // iOS requires this file to be served as JSON
 		return "application/json"
 	}
