@@ -1,10 +1,8 @@
 package worker
 
 import (
-	"bytes"
 	"io/fs"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -61,10 +59,5 @@ func (s *staticSite) serveAsset(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "500 the file cannot be read", http.StatusInternalServerError)
 		return
 	}
-	h.Set("Content-Type", detectContentType(result.File, bytes.NewReader(page)))
-	h.Set("Content-Length", strconv.Itoa(len(page)))
-	w.WriteHeader(result.Status)
-	if r.Method != http.MethodHead {
-		_, _ = w.Write(page) // the client may have disconnected
-	}
+	writePage(w, r, result.Status, result.File, page)
 }

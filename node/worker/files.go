@@ -176,9 +176,14 @@ func (s *staticSite) serveNotFound(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "404 page not found", http.StatusNotFound)
 		return
 	}
-	h.Set("Content-Type", detectContentType(s.notFoundFile, bytes.NewReader(page)))
-	h.Set("Content-Length", strconv.Itoa(len(page)))
-	w.WriteHeader(http.StatusNotFound)
+	writePage(w, r, http.StatusNotFound, s.notFoundFile, page)
+}
+
+// writePage responds with the content of a file, but without ranges or conditions, which apply only to status 200.
+func writePage(w http.ResponseWriter, r *http.Request, status int, name string, page []byte) {
+	w.Header().Set("Content-Type", detectContentType(name, bytes.NewReader(page)))
+	w.Header().Set("Content-Length", strconv.Itoa(len(page)))
+	w.WriteHeader(status)
 	if r.Method != http.MethodHead {
 		_, _ = w.Write(page) // the client may have disconnected
 	}
