@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -173,7 +174,7 @@ func schedulesByLabels(list []cron.Stats) map[[2]string]cron.Stats {
 		labels := [2]string{s.Function, s.Cron + " " + s.Path}
 		other := merged[labels]
 		s.Succeeded, s.Failed = s.Succeeded+other.Succeeded, s.Failed+other.Failed
-		s.LastRun, s.LastFailed = maxTime(s.LastRun, other.LastRun), s.LastFailed || other.LastFailed
+		s.LastRun, s.LastFailed = clustertime.Later(s.LastRun, other.LastRun), s.LastFailed || other.LastFailed
 		merged[labels] = s
 	}
 	return merged
@@ -222,13 +223,6 @@ func newStorageRequestMetrics(reg prometheus.Registerer, count prometheus.Counte
 			op.ok.Inc()
 		}
 	}
-}
-
-func maxTime(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // sumCells returns the stores that this node leads, with one entry for a namespace that is in several of its cells.

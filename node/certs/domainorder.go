@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/certs/domains"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -59,8 +60,8 @@ func (s *domainIssuer) reviewCertificate(ctx context.Context, d *perigee.Domain)
 			p.NeedsReplacement = true
 		} else if leaf, err := x509.ParseCertificate(d.Chain[0]); err == nil {
 			at, _ := client.RenewAt(ctx, leaf)
-			at = maxTime(at, earliestRenewal(time.UnixMicro(d.Issued), leaf))
-			at = maxTime(at, time.Now()) // an earlier time would make the renewal look overdue
+			at = clustertime.Later(at, earliestRenewal(time.UnixMicro(d.Issued), leaf))
+			at = clustertime.Later(at, time.Now()) // an earlier time would make the renewal look overdue
 			if time.Until(at) < activeDomainCheckInterval {
 				p.RenewAt = min(p.RenewAt, at.UnixMicro())
 			}
@@ -178,7 +179,7 @@ func (s *domainIssuer) nextOrderSlot(d *perigee.Domain) time.Time {
 		until = earliestOrder(s.orders, newDomainOrder(d, now), share)
 	})
 	if s.isReserved(d) {
-		until = maxTime(until, minTime(s.nextSpareName(view, d.Host, now), now.Add(spareNameRecheckInterval)))
+		until = clustertime.Later(until, minTime(s.nextSpareName(view, d.Host, now), now.Add(spareNameRecheckInterval)))
 	}
 	return until
 }
@@ -235,8 +236,8 @@ func earliestOrder(orders []domainOrder, next domainOrder, share int) time.Time 
 	}
 
 	until := belowLimitAt(all, share, accountOrderWindow)
-	until = maxTime(until, belowLimitAt(ofFunction, share-share/10, accountOrderWindow))
-	return maxTime(until, belowLimitAt(ofRegistered, max(1, share/10), accountOrderWindow))
+	until = clustertime.Later(until, belowLimitAt(ofFunction, share-share/10, accountOrderWindow))
+	return clustertime.Later(until, belowLimitAt(ofRegistered, max(1, share/10), accountOrderWindow))
 }
 
 // recallOrdersLocked counts the first certificates that this node obtained before it restarted.

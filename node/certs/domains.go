@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -237,7 +238,7 @@ func (s *domainIssuer) plan(host string) *domainTask {
 func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domainTask) (due time.Time, q *domainQueue) {
 	claims := view.Desired.Domains.Claims(host)
 	newest := slices.MaxFunc(claims, func(a, b *perigee.Domain) int { return a.Added.Compare(b.Added) })
-	waited := t.checkedAt.Sub(maxTime(newest.Added, t.requestedAt))
+	waited := t.checkedAt.Sub(clustertime.Later(newest.Added, t.requestedAt))
 	due = t.checkedAt.Add(min(max(waited/domainCheckAgeDivisor, minDomainCheckInterval), maxDomainCheckInterval))
 	if slices.ContainsFunc(claims, func(d *perigee.Domain) bool { return d.Unchecked }) {
 		due = t.checkedAt.Add(domainErrorDelay) // so that the warning ends soon after the fault
@@ -256,14 +257,14 @@ func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domain
 		if len(claims) == 1 && !owner.Unchecked { // another claim waits for the record to change
 			due = t.checkedAt.Add(activeDomainCheckInterval)
 		}
-		if at, ok := s.orderTime(owner); ok && at.Before(maxTime(due, time.Now())) {
+		if at, ok := s.orderTime(owner); ok && at.Before(clustertime.Later(due, time.Now())) {
 			due, q = at, s.firstOrders
 			if owner.Certificate != nil {
 				q = s.renewals
 			}
 		}
 	}
-	return maxTime(due, t.notBefore), q
+	return clustertime.Later(due, t.notBefore), q
 }
 
 // runWhenFree queues a host whose work is due. If the queue has room for another goroutine, it then works on that queue.
@@ -331,7 +332,7 @@ func (s *domainIssuer) update(f func()) {
 }
 
 func (s *domainIssuer) postpone(t *domainTask, until time.Time) {
-	s.update(func() { t.notBefore = maxTime(t.notBefore, until) })
+	s.update(func() { t.notBefore = clustertime.Later(t.notBefore, until) })
 }
 
 // CheckDomain has the responsible issuer check the DNS records of a customer's domain now. It returns once the result is in

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // These are Let's Encrypt's limits. See validation.go for the one on failed validations.
@@ -62,7 +63,7 @@ func (s *Issuer) loadHistory(name string, o *certOrder) error {
 	defer s.mu.Unlock()
 	now := time.Now()
 	o.recentOrders = slices.DeleteFunc(timesWithin(append(o.recentOrders, shared.OrderTimes...), week, now), o.lastFailedOrder.Equal)
-	o.firstOrder = maxTime(o.firstOrder, shared.FirstOrder)
+	o.firstOrder = clustertime.Later(o.firstOrder, shared.FirstOrder)
 	o.failedValidations = timesWithin(append(o.failedValidations, shared.FailedValidations...), failedValidationWindow, now)
 	return err
 }

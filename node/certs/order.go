@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // certOrder is the ordering state of a name that this node is responsible for.
@@ -109,13 +110,13 @@ func (o *certOrder) recordFailureLocked(err error) {
 	}
 
 	if isFailedValidation(err) {
-		o.NextAttempt = maxTime(time.Now().Add(o.validation.nextDelay()), o.nextValidation())
+		o.NextAttempt = clustertime.Later(time.Now().Add(o.validation.nextDelay()), o.nextValidation())
 	}
 	if errors.Is(err, errCAUnreachable) {
 		o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
 	}
 	if wait := (*acme.RetryAfterError)(nil); errors.As(err, &wait) {
-		o.NextAttempt, o.retryAfter = maxTime(o.NextAttempt, wait.At), wait.At
+		o.NextAttempt, o.retryAfter = clustertime.Later(o.NextAttempt, wait.At), wait.At
 	}
 }
 
@@ -166,7 +167,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 	if old != nil && !forced {
 		renew, again := s.acmeClient.Load().RenewAt(ctx, old)
-		renew = maxTime(renew, earliestRenewal(e.Created, old))
+		renew = clustertime.Later(renew, earliestRenewal(e.Created, old))
 		renew = minTime(renew, latestRenewal(e.Created, old))
 		s.mu.Lock()
 		o.certVersion, o.renewAt, o.recheckRenewalAt = e.Version, renew, again
@@ -256,7 +257,7 @@ func (s *Issuer) handleOrderError(err error, account *acme.Account, shared *peri
 // latestRenewal returns when a certificate is renewed at the latest, even if the CA suggests waiting longer. Every
 // gateway can compute it, and so notices a renewal that is overdue.
 func latestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
-	return maxTime(acme.LastThird(leaf), earliestRenewal(shared, leaf))
+	return clustertime.Later(acme.LastThird(leaf), earliestRenewal(shared, leaf))
 }
 
 // earliestRenewal returns the earliest time at which a newly shared certificate may be renewed. This prevents a renewal
@@ -284,14 +285,6 @@ func (s *Issuer) knownExpiry(name string) time.Time {
 		return e.Expires
 	}
 	return time.Time{}
-}
-
-// maxTime returns the later of two times.
-func maxTime(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // minTime returns the earlier of two times.

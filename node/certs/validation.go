@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -218,7 +219,7 @@ func (s *Issuer) watchDNS(ctx context.Context, name string, now time.Time) {
 		defer s.mu.Unlock()
 		o.validation.lookingUp = false
 		if err == nil && !o.Running && o.validation.observe(answer, pointsAtMembers(s.gossip.View(), answer)) {
-			o.NextAttempt = maxTime(o.retryAfter, o.validation.cachedUntil)
+			o.NextAttempt = clustertime.Later(o.retryAfter, o.validation.cachedUntil)
 			s.checkSoon()
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -98,7 +99,7 @@ func (t *trafficReport) addSeries(c *chart, s series, rows []admin.TrafficRow, v
 	s.Values = make([]*float64, len(c.Times))
 	for i, unix := range c.Times {
 		start, stats := time.Unix(unix, 0), byTime[unix]
-		seconds := min(time.Duration(t.Step), t.To.Sub(start)) - latest(t.since, start).Sub(start)
+		seconds := min(time.Duration(t.Step), t.To.Sub(start)) - clustertime.Later(t.since, start).Sub(start)
 		if x := value(&stats, seconds.Seconds()); !math.IsNaN(x) {
 			s.Values[i] = new(math.Round(x*1000) / 1000)
 		}

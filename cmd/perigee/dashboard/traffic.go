@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -35,16 +36,9 @@ func (v *visit) trafficQuery(period timeRange, q admin.TrafficQuery) query[*traf
 				t.since = n.Since
 			}
 		}
-		t.since = latest(t.since, t.From)
+		t.since = clustertime.Later(t.since, t.From)
 		return t, nil
 	}}
-}
-
-func latest(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // Rate converts a number of requests to requests per second. The time before the cluster started does not count.

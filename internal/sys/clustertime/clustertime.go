@@ -107,3 +107,11 @@ func (c *Clock) Now() time.Time {
 	now := time.Now()
 	return now.Add(c.read(now).correction)
 }
+
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

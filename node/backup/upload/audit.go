@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup"
 )
@@ -157,7 +158,7 @@ func (a *auditor) amend(p admin.BackupProgress, since time.Time) admin.BackupPro
 		p.Error = fmt.Sprintf("%v; %s", a.damage, cmp.Or(p.Error, "a new copy is being uploaded"))
 	}
 	if p.Complete && !a.from.IsZero() { // older times may expire at any moment
-		p.RestorableFrom = later(a.from, time.Now().Add(-a.d.settings.Retention)).UTC().Truncate(time.Millisecond)
+		p.RestorableFrom = clustertime.Later(a.from, time.Now().Add(-a.d.settings.Retention)).UTC().Truncate(time.Millisecond)
 	}
 	return p
 }
@@ -175,7 +176,7 @@ func awaitSignal(ctx context.Context, c chan struct{}) {
 func (d *destination) requestAudit(since time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.auditSince = later(d.auditSince, since)
+	d.auditSince = clustertime.Later(d.auditSince, since)
 	signal(d.siteWake)
 	signal(d.records.audit.wake)
 	for _, u := range d.groups {

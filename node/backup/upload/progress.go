@@ -81,10 +81,3 @@ func (p *progress) report() (r admin.BackupProgress) {
 func ageOf(t time.Time) perigee.Duration {
 	return perigee.Duration(max(time.Millisecond, time.Since(t).Round(time.Millisecond)))
 }
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
-}

@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -212,7 +213,7 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 				f.Checking = f.Checking || slices.ContainsFunc(files[d], isAboutToPass)
 			}
 			if !f.RestorableFrom.IsZero() {
-				f.RestorableFrom = later(f.RestorableFrom, out.Records.RestorableFrom)
+				f.RestorableFrom = clustertime.Later(f.RestorableFrom, out.Records.RestorableFrom)
 			}
 			for _, name := range groupsOf(v, fn.Name)[1:] {
 				cell := admin.BackupFunction{Function: name, Stranded: stranded[name]}
@@ -312,7 +313,7 @@ func worst(a, b admin.BackupProgress) admin.BackupProgress {
 		Checking: a.Checking || b.Checking,
 	}
 	if out.Complete {
-		out.RestorableFrom = later(a.RestorableFrom, b.RestorableFrom)
+		out.RestorableFrom = clustertime.Later(a.RestorableFrom, b.RestorableFrom)
 	}
 	return out
 }

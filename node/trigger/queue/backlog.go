@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
@@ -58,7 +59,7 @@ func (p progress) isDraining(backlog int, now time.Time) bool {
 // noteWaiting records that a request needs a slot. The caller calls done when that wait has ended.
 func (c *consumer) noteWaiting(ctx context.Context, r deliveryRequest) (done func()) {
 	now, first := time.Now(), r.messages[0]
-	p := progress{due: maxTime(first.Sent, first.Due), busySince: now, countedAt: now, excluded: int(c.inFlight.Load())}
+	p := progress{due: clustertime.Later(first.Sent, first.Due), busySince: now, countedAt: now, excluded: int(c.inFlight.Load())}
 	if next := c.delayedMessages.Next(); next.IsZero() || next.After(now) {
 		p.excluded += c.delayedMessages.Len()
 	} else if next.Before(p.due) { // new messages overtake a backlog of delayed ones

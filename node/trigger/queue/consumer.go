@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
@@ -171,16 +172,9 @@ func (c *consumer) refreshTriggers() {
 // rescheduleMessages puts messages that were waiting for an upgrade or a trigger back on the delivery schedule.
 func (c *consumer) rescheduleMessages(messages map[string]time.Time) {
 	for key, due := range messages {
-		c.delayedMessages.Add(key, maxTime(due, time.Now()))
+		c.delayedMessages.Add(key, clustertime.Later(due, time.Now()))
 	}
 	clear(messages)
-}
-
-func maxTime(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // waitForWork blocks until there may be work.
@@ -324,7 +318,7 @@ func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
 	}
 	done()
 	for _, m := range r.messages { // a deploy changed the trigger while the request waited
-		c.delayedMessages.Add(m.key, maxTime(m.Due, time.Now()))
+		c.delayedMessages.Add(m.key, clustertime.Later(m.Due, time.Now()))
 	}
 }
 
