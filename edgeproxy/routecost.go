@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/replicastats"
 	"github.com/perigee-edge/perigee/placement/routestats"
@@ -69,16 +70,8 @@ func (s *revisionStats) routeTracker(c *placement.RouteCost) *replicastats.Track
 // forgetExcludedRoutesLoop calls forgetExcludedRoutes until ctx is canceled. It does not wait for a change of the View,
 // because requests can bring a name back for a moment after one.
 func (p *Proxy) forgetExcludedRoutesLoop(ctx context.Context) error {
-	tick := time.NewTicker(routeResidencyInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case now := <-tick.C:
-			p.forgetExcludedRoutes(p.cfg.View(), now)
-		}
-	}
+	backoff.Every(ctx, routeResidencyInterval, func(context.Context) { p.forgetExcludedRoutes(p.cfg.View(), time.Now()) })
+	return nil
 }
 
 // forgetExcludedRoutes drops the route names of functions that were removed, or whose residency excludes this node.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Config configures a Locator. It must not be modified after New.
@@ -75,20 +76,14 @@ func (l *Locator) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	tick := time.NewTicker(l.reloadInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			for _, f := range l.files {
-				if f.reloadIfChanged() {
-					l.reloadCount.Add(1)
-				}
+	backoff.Every(ctx, l.reloadInterval, func(context.Context) {
+		for _, f := range l.files {
+			if f.reloadIfChanged() {
+				l.reloadCount.Add(1)
 			}
 		}
-	}
+	})
+	return nil
 }
 
 // Problems explains each database file that cannot be used.

@@ -1,4 +1,4 @@
-// Package backoff computes the delays between attempts, and waits for them.
+// Package backoff computes the delays between attempts, and waits for them or for the next round of a periodic job.
 package backoff
 
 import (
@@ -28,5 +28,19 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
+	}
+}
+
+// Every calls round at each interval, the first time after one interval, until ctx is done.
+func Every(ctx context.Context, interval time.Duration, round func(context.Context)) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			round(ctx)
+		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/osnet"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
@@ -41,19 +42,9 @@ type verdict struct {
 }
 
 // Run checks the addresses until ctx is canceled.
-func (c *Checker) Run(ctx context.Context) error { return repeat(ctx, checkInterval, c.checkAll) }
-
-func repeat(ctx context.Context, interval time.Duration, round func(context.Context)) error {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			round(ctx)
-		}
-	}
+func (c *Checker) Run(ctx context.Context) error {
+	backoff.Every(ctx, checkInterval, c.checkAll)
+	return nil
 }
 
 func (c *Checker) checkAll(ctx context.Context) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement/ingress"
 )
 
@@ -43,7 +44,10 @@ type wrongResponse string
 func (w wrongResponse) Error() string { return string(w) }
 
 // Run probes the targets until ctx is canceled.
-func (p *Prober) Run(ctx context.Context) error { return repeat(ctx, probeInterval, p.probeAll) }
+func (p *Prober) Run(ctx context.Context) error {
+	backoff.Every(ctx, probeInterval, p.probeAll)
+	return nil
+}
 
 func (p *Prober) probeAll(ctx context.Context) {
 	v := p.View()
