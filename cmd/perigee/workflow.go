@@ -95,7 +95,7 @@ func newWorkflowLs(t *clusterTarget) *cobra.Command {
 			out := display.NewTable("ID", "STATUS", "CREATED", "TIME", "DETAILS")
 			out.EmptyMessage = "no matching instances"
 			for _, s := range all.Instances {
-				out.AddRow(s.ID, s.Status, s.Created.UTC().Format(time.RFC3339), formatSpan(s.Created, s.Ended), instanceDetails(s))
+				out.AddRow(s.ID, s.Status, s.Created.UTC().Format(time.RFC3339), display.Span(s.Created, s.Ended), instanceDetails(s))
 			}
 			return t.printPage(cmd, all, out, all.Next)
 		},

@@ -59,7 +59,7 @@ func printInstance(w io.Writer, instance admin.WorkflowInstance) {
 		{"status", instance.Status},
 		{"details", instanceDetails(instance.WorkflowSummary)},
 		{"created", instance.Created.UTC().Format(time.RFC3339)},
-		{"time", formatSpan(instance.Began(), instance.Ended)},
+		{"time", display.Span(instance.Began(), instance.Ended)},
 		{"events", events},
 		{"params", printableText(instance.Params)},
 		{"output", printableText(instance.Output)},
@@ -81,11 +81,11 @@ func stepTable(instance admin.WorkflowInstance) *display.Table {
 		}
 		// A step that was running when its instance ended has no end of its own.
 		ended := cmp.Or(s.Ended, instance.Ended)
-		out.AddRow(printableText(s.Label()), s.Type, s.Status, attempts, "+"+formatSpan(instance.Began(), s.Started), formatSpan(s.Started, ended), stepDetails(s))
+		out.AddRow(printableText(s.Label()), s.Type, s.Status, attempts, "+"+display.Span(instance.Began(), s.Started), display.Span(s.Started, ended), stepDetails(s))
 
 		for _, a := range s.Attempts {
 			if a.Error != nil && (s.AttemptCount > 1 || s.Error == nil) {
-				out.AddRow(fmt.Sprint("  attempt ", a.Number), "", "errored", "", "+"+formatSpan(instance.Began(), a.Started), formatSpan(a.Started, a.Ended), formatException(a.Error))
+				out.AddRow(fmt.Sprint("  attempt ", a.Number), "", "errored", "", "+"+display.Span(instance.Began(), a.Started), display.Span(a.Started, a.Ended), formatException(a.Error))
 			}
 		}
 	}
@@ -132,8 +132,3 @@ func stepDetails(s admin.WorkflowStep) (text string) {
 }
 
 func formatException(e *admin.WorkflowError) string { return printableText(e.String()) }
-
-// formatSpan formats the time between two moments. A zero end stands for now.
-func formatSpan(start, end time.Time) string {
-	return display.Elapsed(cmp.Or(end, time.Now()).Sub(start))
-}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/internal/sys/truncate"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -38,7 +39,7 @@ func templateFuncs() template.FuncMap {
 	return template.FuncMap{
 		"ago": formatAgo, "bytes": formatBytes, "count": formatCount, "ms": formatMillis, "percent": formatPercent, "plural": plural,
 		"rate": formatRate, "statusHealth": statusHealth, "errorHealth": errorHealth, "join": join, "sentence": sentence, "runBadge": runBadge, "splitBadge": splitBadge,
-		"splitFailing": splitFailing, "parts": partBars, "workflowBadge": workflowBadge, "elapsed": elapsed,
+		"splitFailing": splitFailing, "parts": partBars, "workflowBadge": workflowBadge, "elapsed": display.Span,
 		"shorten": truncate.WithEllipsis, "instancePath": instancePath,
 		"clock":     func(t time.Time) string { return t.Local().Format(time.TimeOnly) },
 		"timestamp": func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") },

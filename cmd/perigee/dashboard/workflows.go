@@ -232,9 +232,6 @@ func (t timeline) bar(from, until time.Time, class, title string) timelineBar {
 	return timelineBar{x, width, class, title}
 }
 
-// elapsed formats the time between two moments. A zero end stands for now.
-func elapsed(start, end time.Time) string { return display.Elapsed(cmp.Or(end, time.Now()).Sub(start)) }
-
 // workflowBadge describes the status of an instance or a step.
 func workflowBadge(status string) badge {
 	switch status {

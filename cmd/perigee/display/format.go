@@ -1,6 +1,7 @@
 package display
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -55,6 +56,9 @@ func Elapsed(d time.Duration) string {
 	return Duration(d)
 }
 
+// Span formats the time between two moments. A zero end stands for now.
+func Span(start, end time.Time) string { return Elapsed(cmp.Or(end, time.Now()).Sub(start)) }
+
 // Size formats a byte count with a binary unit.
 func Size(b perigee.Bytes) string {
 	switch {
@@ -66,7 +70,7 @@ func Size(b perigee.Bytes) string {
 	return fmt.Sprintf("%.1f MiB", float64(b)/float64(perigee.MiB))
 }
 
-// pluralize formats a number with its noun, such as "1 node" or "2 nodes".
+// Plural formats a number with its noun, such as "1 node" or "2 nodes".
 func Plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
