@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
@@ -127,12 +129,12 @@ func compilePythonBatch(ctx context.Context, r *runtime.Runtime, texts map[strin
 	if err != nil {
 		return nil, err
 	}
-	var w ResponseRecorder
+	w := flow.Recorder{MaxBody: math.MaxInt}
 	if _, err := r.Invoke(ctx, pythonCompilerName, &w, req, nil); err != nil {
 		return nil, err
 	}
 	if w.Status != http.StatusOK {
 		return nil, fmt.Errorf("the Python bytecode compiler responded with status %d", w.Status)
 	}
-	return code, json.Unmarshal(w.Bytes(), &code)
+	return code, json.Unmarshal(w.Body, &code)
 }

@@ -1,10 +1,8 @@
 package pipeline
 
 import (
-	"bytes"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 
@@ -48,19 +46,3 @@ func ForegroundCompilerCommand() ([]string, error) {
 	argv, err := ModuleCompilerCommand()
 	return append(argv, "--foreground"), err
 }
-
-// ResponseRecorder is an http.ResponseWriter that buffers the response. The zero value is ready to use.
-type ResponseRecorder struct {
-	header http.Header
-	Status int
-	bytes.Buffer
-}
-
-func (r *ResponseRecorder) Header() http.Header {
-	if r.header == nil {
-		r.header = http.Header{}
-	}
-	return r.header
-}
-
-func (r *ResponseRecorder) WriteHeader(status int) { r.Status = status }

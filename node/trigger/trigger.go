@@ -11,6 +11,7 @@ import (
 	"net/url"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // Serve runs a request in a function. escaped is the escaped path, relative to the function's first route.
@@ -19,17 +20,10 @@ type Serve func(w http.ResponseWriter, r *http.Request, function, escaped string
 // maxResponseBodyBytes is the number of response bytes that an Answer keeps.
 const maxResponseBodyBytes = 1 << 20
 
-// Answer is an http.ResponseWriter that records a function's response and the start of its body.
-type Answer struct {
-	Status int // 0 if there was no response
-	Body   []byte
-	header http.Header
-}
-
 // Post sends the request of a trigger of the given kind. It returns an error if there was no complete response.
 // Status is then 0 if ctx was canceled, 400 if the path is invalid, and otherwise 502.
-func Post(ctx context.Context, serve Serve, function, path, kind string, header http.Header, body []byte) (a *Answer, err error) {
-	a = &Answer{header: http.Header{}}
+func Post(ctx context.Context, serve Serve, function, path, kind string, header http.Header, body []byte) (a *flow.Recorder, err error) {
+	a = &flow.Recorder{MaxBody: maxResponseBodyBytes}
 	if ctx.Err() != nil {
 		return a, context.Cause(ctx)
 	}
@@ -56,21 +50,4 @@ func Post(ctx context.Context, serve Serve, function, path, kind string, header 
 	serve(a, r, function, path)
 	a.Status = cmp.Or(a.Status, http.StatusOK)
 	return a, nil
-}
-
-// Header implements http.ResponseWriter.
-func (a *Answer) Header() http.Header { return a.header }
-
-// WriteHeader implements http.ResponseWriter.
-func (a *Answer) WriteHeader(status int) {
-	if a.Status == 0 && status >= http.StatusOK {
-		a.Status = status
-	}
-}
-
-// Write implements http.ResponseWriter.
-func (a *Answer) Write(p []byte) (int, error) {
-	a.WriteHeader(http.StatusOK)
-	a.Body = append(a.Body, p[:min(len(p), maxResponseBodyBytes-len(a.Body))]...)
-	return len(p), nil
 }

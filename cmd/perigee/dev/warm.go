@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
@@ -164,7 +165,7 @@ func measureFuel(ctx context.Context, r *runtime.Runtime, p *project.Project, pa
 			return nil, err
 		}
 		req.URL.Path = path
-		var w pipeline.ResponseRecorder
+		var w flow.Recorder
 		if usage, err := r.Invoke(ctx, id, &w, req, nil); err == nil && w.Status == http.StatusOK {
 			fuel[path] = usage.Fuel
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
@@ -46,7 +47,7 @@ func (c *consumer) deliver(ctx, runnerCtx context.Context, r deliveryRequest) {
 	switch {
 	case a != nil:
 	case postponed && runnerCtx.Err() == nil: // the lease has run out, which is no fault of the messages
-		a = &trigger.Answer{Status: http.StatusServiceUnavailable}
+		a = &flow.Recorder{Status: http.StatusServiceUnavailable}
 	default:
 		return // the next consumer delivers the messages
 	}
@@ -78,7 +79,7 @@ func (c *consumer) deliver(ctx, runnerCtx context.Context, r deliveryRequest) {
 }
 
 // postWithOverloadRetry returns the response to a request, or nil if the consumer stopped first.
-func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliveryRequest) *trigger.Answer {
+func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliveryRequest) *flow.Recorder {
 	header, body, err := c.encodeRequest(r)
 	if err != nil { // unexpected: the messages were encoded when they were stored
 		c.log.Error("cannot encode messages", "function", c.function, "queue", c.queueName, "err", err)
