@@ -27,7 +27,7 @@ func (s *Issuer) Check(certs *Certs, now time.Time) (faults []Fault) {
 	defer certs.checking.Unlock()
 
 	check := certCheck{issuer: s, certs: certs, view: certs.view(), now: now, access: map[string]keyAccess{}}
-	check.hasPublicCA = s.acmeClient.Load() != nil || hasPublicCA(check.view.Desired)
+	check.hasPublicCA = s.acmeClient.Load() != nil || ingress.HasACMEAccount(check.view.Desired)
 
 	faultySince := map[string]time.Time{}
 	for host := range check.view.Desired.Hosts() {

@@ -82,7 +82,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	}
 
 	p := d.DomainProgress
-	if s.acmeClient.Load() == nil && !hasPublicCA(s.gossip.View().Desired) {
+	if s.acmeClient.Load() == nil && !ingress.HasACMEAccount(s.gossip.View().Desired) {
 		p.State, p.Reason = perigee.DomainActive, "" // with a certificate from the cluster's own CA
 		return s.publishProgress(ctx, d, p)
 	}
@@ -138,15 +138,6 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 		return err
 	}
 	return nil
-}
-
-func hasPublicCA(d *perigee.Desired) bool {
-	for name := range d.Web {
-		if name.Item == perigee.WebAccount {
-			return true
-		}
-	}
-	return false
 }
 
 // domainOrder is an order that counts against the account's limit.

@@ -46,7 +46,7 @@ func UnservedHosts(v *perigee.View) (unserved []UnservedHost) {
 		return known[name]
 	}
 
-	ordersCertificates := hasACMEAccount(d)
+	ordersCertificates := HasACMEAccount(d)
 	for _, host := range slices.Sorted(d.Hosts()) {
 		wildcard := manifest.WildcardOf(host)
 		canGetOwnCertificate := ordersCertificates && host != wildcard
@@ -61,7 +61,8 @@ func UnservedHosts(v *perigee.View) (unserved []UnservedHost) {
 	return unserved
 }
 
-func hasACMEAccount(d *perigee.Desired) bool {
+// HasACMEAccount reports whether the cluster orders certificates from a public CA.
+func HasACMEAccount(d *perigee.Desired) bool {
 	for name := range d.Web {
 		if name.Item == perigee.WebAccount {
 			return true
