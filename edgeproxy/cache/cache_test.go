@@ -336,15 +336,3 @@ func FuzzParseControl(f *testing.F) {
 		}
 	})
 }
-
-func TestRepeatedCDNCacheControlIsParsedWithoutAllocating(t *testing.T) {
-	h := http.Header{headerCDNCacheControl: {"public, max-age=60"}}
-	first := responseCacheControl(h)
-	var again Control
-	if n := testing.AllocsPerRun(100, func() { again = responseCacheControl(h) }); n > 0 {
-		t.Errorf("%v allocations, want none", n)
-	}
-	if !first.Public || first.MaxAge != 60 || again != first {
-		t.Errorf("got %+v, and then %+v", first, again)
-	}
-}

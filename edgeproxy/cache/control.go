@@ -7,8 +7,6 @@ import (
 	"strings"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/perigee-edge/perigee/edgeproxy/sfv"
 )
 
@@ -65,16 +63,8 @@ func responseCacheControl(h http.Header) Control {
 	return ParseControl(h[headerCacheControl])
 }
 
-// recentCDNControls has the results of parseCDNCacheControl. Functions send the same few values with every response, and
-// parsing one takes a dozen allocations.
-var recentCDNControls, _ = lru.New[string, Control](256) // fails only for a size below 1
-
 // parseCDNCacheControl parses a targeted cache control header. An empty or invalid header is treated as absent.
 func parseCDNCacheControl(s string) (Control, bool) {
-	if c, ok := recentCDNControls.Get(s); ok {
-		return c, true
-	}
-
 	d, err := sfv.ParseDictionary(s)
 	if err != nil || len(d) == 0 {
 		return Control{}, false
@@ -96,7 +86,6 @@ func parseCDNCacheControl(s string) (Control, bool) {
 		c.setDirective(name, value)
 	}
 	c.fromCDNCacheControl = true
-	recentCDNControls.Add(strings.Clone(s), c) // s may be part of a larger buffer
 	return c, true
 }
 
