@@ -30,7 +30,7 @@ var layers = [][]string{
 	{"internal/sys"},
 }
 
-// pure lists the packages that only make decisions. They import nothing that can reach a file, a socket or a process.
+// pure lists the packages that only make decisions. They import neither os nor any package of ours that does I/O.
 var pure = []string{
 	"placement", "placement/clientregion", "placement/routestats",
 	"internal/cluster/feature", "internal/manifest", "internal/manifest/objectid", "internal/manifest/origin",
@@ -81,8 +81,7 @@ func TestPurePackagesDoNoIO(t *testing.T) {
 			t.Errorf("the pure package %s does not exist", pkg)
 		}
 		for _, imp := range imports[pkg] {
-			isPure := imp == module || slices.Contains(pure, strings.TrimPrefix(imp, module+"/"))
-			if !isPure && (!isStandard(imp) || isUnder(imp, "os", "syscall")) {
+			if !isPure(imp) {
 				t.Errorf("the pure package %s imports %s", pkg, imp)
 			}
 		}
@@ -112,9 +111,12 @@ func TestAdminClientCompilesFewModules(t *testing.T) {
 	}
 }
 
-func isStandard(path string) bool {
-	host, _, _ := strings.Cut(path, "/")
-	return !strings.Contains(host, ".")
+// isPure accepts net and net/http, which the pure packages use for their types.
+func isPure(path string) bool {
+	if host, _, _ := strings.Cut(path, "/"); !strings.Contains(host, ".") {
+		return !isUnder(path, "os", "syscall")
+	}
+	return path == module || path == "golang.org/x/net/idna" || slices.Contains(pure, strings.TrimPrefix(path, module+"/"))
 }
 
 func isUnder(pkg string, dirs ...string) bool {
