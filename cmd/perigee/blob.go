@@ -41,10 +41,6 @@ type blobObject struct {
 	Uploaded int64  `json:"uploaded"` // in Unix milliseconds
 }
 
-func blobRequest(method string, query url.Values, body io.Reader) *http.Request {
-	return remote.KeyRequest(method, "", query.Encode(), body)
-}
-
 // blobJSON sends a request to the store that args names, and decodes the response.
 func blobJSON(ctx context.Context, p *admin.UserClient, args []string, r *http.Request, out any) error {
 	resp, err := p.Blob(ctx, args[0], args[1], r)
@@ -75,7 +71,7 @@ func newBlobLs(t *clusterTarget) *cobra.Command {
 					Objects []blobObject
 					Cursor  string
 				}
-				if err := blobJSON(cmd.Context(), p, args, blobRequest(http.MethodGet, query, nil), &page); err != nil {
+				if err := blobJSON(cmd.Context(), p, args, remote.BlobRequest(http.MethodGet, query, nil), &page); err != nil {
 					return err
 				}
 				for _, o := range page.Objects {
@@ -119,7 +115,7 @@ func newBlobGet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := p.Blob(cmd.Context(), args[0], args[1], blobRequest(http.MethodGet, url.Values{"key": {args[2]}}, nil))
+			resp, err := p.Blob(cmd.Context(), args[0], args[1], remote.BlobRequest(http.MethodGet, url.Values{"key": {args[2]}}, nil))
 			if err != nil {
 				return err
 			}
@@ -187,12 +183,12 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			// No data is sent to a node that may not handle it.
-			if err := blobJSON(cmd.Context(), p, args, blobRequest(http.MethodGet, url.Values{"limit": {"1"}}, nil), new(any)); err != nil {
+			if err := blobJSON(cmd.Context(), p, args, remote.BlobRequest(http.MethodGet, url.Values{"limit": {"1"}}, nil), new(any)); err != nil {
 				return err
 			}
 
 			show := display.NewProgress(cmd.ErrOrStderr())
-			r := blobRequest(http.MethodPut, url.Values{"key": {args[2]}}, show.StartTransfer("sending the object", size).Reader(body))
+			r := remote.BlobRequest(http.MethodPut, url.Values{"key": {args[2]}}, show.StartTransfer("sending the object", size).Reader(body))
 			r.ContentLength = size
 			if mediaType := cmp.Or(mediaType, assets.MediaType(args[2])); mediaType != "" {
 				r.Header.Set("Content-Type", mediaType)
@@ -226,7 +222,7 @@ func newBlobRm(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			for _, key := range args[2:] {
-				resp, err := p.Blob(cmd.Context(), args[0], args[1], blobRequest(http.MethodDelete, url.Values{"key": {key}}, nil))
+				resp, err := p.Blob(cmd.Context(), args[0], args[1], remote.BlobRequest(http.MethodDelete, url.Values{"key": {key}}, nil))
 				if err != nil {
 					return fmt.Errorf("delete %s: %w", key, err)
 				}

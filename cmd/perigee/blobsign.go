@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -50,7 +51,7 @@ func newBlobSign(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			var signed blob.SignedURL
-			if err := blobJSON(cmd.Context(), p, args, blobRequest(http.MethodPost, query, nil), &signed); err != nil {
+			if err := blobJSON(cmd.Context(), p, args, remote.BlobRequest(http.MethodPost, query, nil), &signed); err != nil {
 				return err
 			}
 			return t.printResult(cmd, signed, "%s\n", signed.URL)
@@ -78,7 +79,7 @@ func newBlobRevokeURLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			fmt.Fprintln(cmd.ErrOrStderr(), "replacing the signing key on all nodes")
-			resp, err := p.Blob(cmd.Context(), args[0], args[1], blobRequest(http.MethodPost, url.Values{"revokeUrls": {""}}, nil))
+			resp, err := p.Blob(cmd.Context(), args[0], args[1], remote.BlobRequest(http.MethodPost, url.Values{"revokeUrls": {""}}, nil))
 			if err != nil {
 				return err
 			}

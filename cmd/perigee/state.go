@@ -3,13 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +16,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/storechange"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
@@ -231,37 +227,14 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	}
 	out, all := display.NewTable("KEY", "SIZE", "AGE", "ETAG"), []kv.Listed{}
 	out.EmptyMessage = "no matching keys"
-	for from := ""; ; {
-		q := url.Values{"prefix": {prefix}}
-		if from != "" {
-			q.Set("from", from)
-		}
-		resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodGet, "", q.Encode(), nil))
+	for k, err := range kv.Via(p, args[0], args[1]).List(cmd.Context(), kv.ListOptions{Prefix: prefix}) {
 		if err != nil {
 			return err
 		}
-		var page kv.List
-		err = errors.Join(json.NewDecoder(resp.Body).Decode(&page), resp.Body.Close())
-		if err != nil {
-			return err
-		}
-		for _, k := range page.Keys {
-			out.AddRow(strconv.Quote(k.Key), strconv.Itoa(k.Size), display.Age(k.Modified), k.ETag)
-		}
-		all = append(all, page.Keys...)
-		if from = page.Next; from == "" {
-			return t.printTable(cmd, all, out)
-		}
+		out.AddRow(strconv.Quote(k.Key), strconv.Itoa(k.Size), display.Age(k.Modified), k.ETag)
+		all = append(all, k)
 	}
-}
-
-// checkBucketAccess checks that the connected node may handle the bucket, before any value is sent to it.
-func checkBucketAccess(ctx context.Context, p *admin.UserClient, function, bucket string) error {
-	resp, err := p.Bucket(ctx, function, bucket, remote.KeyRequest(http.MethodGet, "", "limit=1", nil))
-	if err != nil {
-		return err
-	}
-	return resp.Body.Close()
+	return t.printTable(cmd, all, out)
 }
 
 // checkNotInternal returns an error for the buckets that the gateway maintains. The admin API cannot reject writes to
@@ -283,12 +256,11 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodGet, args[2], "", nil))
+			value, err := kv.Via(p, args[0], args[1]).Get(cmd.Context(), args[2])
 			if err != nil {
 				return err
 			}
-			defer resp.Body.Close()
-			_, err = io.Copy(cmd.OutOrStdout(), resp.Body)
+			_, err = cmd.OutOrStdout().Write(value.Data)
 			return err
 		},
 	}
@@ -308,23 +280,19 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkBucketAccess(cmd.Context(), p, args[0], args[1]); err != nil {
+			bucket := kv.Via(p, args[0], args[1])
+			if err := bucket.CheckAccess(cmd.Context()); err != nil { // before the node gets any value
 				return err
 			}
 			value := cmd.InOrStdin()
 			if len(args) > 3 {
 				value = strings.NewReader(args[3])
 			}
-			r := remote.KeyRequest(http.MethodPut, args[2], "", value)
-			if mediaType != "" {
-				r.Header.Set("Content-Type", mediaType)
-			}
-			resp, err := p.Bucket(cmd.Context(), args[0], args[1], r)
+			etag, err := bucket.Put(cmd.Context(), args[2], value, kv.PutOptions{Type: mediaType})
 			if err != nil {
 				return err
 			}
-			defer resp.Body.Close()
-			return t.printResult(cmd, map[string]string{"etag": resp.Header.Get("Etag")}, "wrote %s, ETag %s\n", args[2], resp.Header.Get("Etag"))
+			return t.printResult(cmd, map[string]string{"etag": etag}, "wrote %s, ETag %s\n", args[2], etag)
 		},
 	}
 	c.Flags().StringVar(&mediaType, "type", "", "media `TYPE` of the value")
@@ -347,11 +315,9 @@ func newStateRm(t *clusterTarget) *cobra.Command {
 			if err := confirmOutage(cmd, fmt.Sprintf("deleting %q from bucket %s of %s cannot be undone", args[2], args[1], args[0])); err != nil {
 				return err
 			}
-			resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodDelete, args[2], "", nil))
-			if err != nil {
+			if err := kv.Via(p, args[0], args[1]).Delete(cmd.Context(), args[2]); err != nil {
 				return err
 			}
-			defer resp.Body.Close()
 			return t.printResult(cmd, struct{}{}, "deleted %s\n", args[2])
 		},
 	}

@@ -156,15 +156,14 @@ func (i *stateImport) announceOverwriting(cmd *cobra.Command, fn *perigee.Functi
 }
 
 func (i *stateImport) importBucket(cmd *cobra.Command) error {
-	if err := checkBucketAccess(cmd.Context(), i.admin, i.function, i.name); err != nil {
+	bucket := kv.Via(i.admin, i.function, i.name)
+	if err := bucket.CheckAccess(cmd.Context()); err != nil { // before the node gets any value
 		return err
 	}
 	k, _ := storechange.Find(i.present, "", i.stored)
 	ttl, show, shown := k.Limits.Age, display.NewProgress(cmd.ErrOrStderr()), time.Now()
 	b := &restore.BucketImport{
-		Send: func(r *http.Request) (*http.Response, error) {
-			return i.admin.Bucket(cmd.Context(), i.function, i.name, r)
-		},
+		Bucket:       bucket,
 		Space:        restore.SpaceOf(i.present, &i.live, "", i.stored),
 		KeepsHistory: manifest.ByStoredName(i.live.State)[i.stored].History > 0,
 		Undo:         i.undo,
@@ -178,7 +177,7 @@ func (i *stateImport) importBucket(cmd *cobra.Command) error {
 	if ttl > 0 && !i.keepExpired {
 		b.Oldest = time.Now().Add(-ttl)
 	}
-	err := b.Import(cmd.InOrStdin())
+	err := b.Import(cmd.Context(), cmd.InOrStdin())
 	show.ClearPending()
 	n := b.Written + b.Deleted
 	if err != nil {

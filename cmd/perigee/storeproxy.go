@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/cmd/perigee/storeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest"
@@ -129,7 +130,7 @@ func listBuckets(ctx context.Context, proxy *storeproxy.S3) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp, err := client.S3(ctx, proxy.Link.Function, proxy.Store, blobRequest(http.MethodGet, url.Values{}, nil))
+	resp, err := client.S3(ctx, proxy.Link.Function, proxy.Store, remote.BlobRequest(http.MethodGet, url.Values{}, nil))
 	if err != nil {
 		return nil, err
 	}

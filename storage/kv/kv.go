@@ -1,5 +1,5 @@
 // Package kv stores the buckets, queues and trigger records of functions. A guest reaches a bucket at
-// http://BUCKET.state.internal/KEY from any node.
+// http://BUCKET.state.internal/KEY from any node. Go code uses a Bucket.
 //
 // This package gives bucket requests their meaning, and dumps and restores buckets. It stores them in the function's
 // replica group (package storage/group), which routes each request to the primary and handles failover.

@@ -124,7 +124,7 @@ func (s *Service) writeMessages(ctx context.Context, method, function string, li
 				return err
 			}
 		}
-		if _, _, err := s.requestMessages(ctx, method, function, &url.URL{Path: "/"}, body.Bytes()); err != nil {
+		if _, _, err := s.requestMessages(ctx, method, function, "", "", body.Bytes()); err != nil {
 			return err
 		}
 		list = list[n:]
@@ -136,7 +136,7 @@ func (s *Service) writeMessages(ctx context.Context, method, function string, li
 // for the following call, and more reports whether that call would find entries now.
 func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*nats.Entry, next uint64, more bool, err error) {
 	query := url.Values{"prefix": {prefix}, "from": {strconv.FormatUint(from, 10)}}.Encode()
-	h, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: query}, nil)
+	h, body, err := s.requestMessages(ctx, http.MethodGet, function, "", query, nil)
 	if err != nil {
 		return nil, 0, false, err
 	}
@@ -149,7 +149,7 @@ func (s *Service) Since(ctx context.Context, function, prefix string, from uint6
 
 // Message returns the message with a key, or nil.
 func (s *Service) Message(ctx context.Context, function, key string) (*nats.Entry, error) {
-	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/" + key}, nil)
+	_, body, err := s.requestMessages(ctx, http.MethodGet, function, key, "", nil)
 	if e, ok := errors.AsType[*MessageError](err); ok && e.Status == http.StatusNotFound {
 		return nil, nil
 	}
@@ -161,7 +161,7 @@ func (s *Service) Message(ctx context.Context, function, key string) (*nats.Entr
 
 // CountMessages returns the exact number of messages in each of a function's queues that is not empty.
 func (s *Service) CountMessages(ctx context.Context, function string) (counts map[string]int, err error) {
-	_, body, err := s.requestMessages(ctx, http.MethodGet, function, &url.URL{Path: "/", RawQuery: "counts"}, nil)
+	_, body, err := s.requestMessages(ctx, http.MethodGet, function, "", "counts", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -176,12 +176,8 @@ type MessageError struct {
 
 func (e *MessageError) Error() string { return e.Text }
 
-func (s *Service) requestMessages(ctx context.Context, method, function string, u *url.URL, body []byte) (http.Header, []byte, error) {
-	r, err := http.NewRequestWithContext(ctx, method, "http://bucket", bytes.NewReader(body))
-	if err != nil {
-		return nil, nil, err
-	}
-	r.URL = u
+func (s *Service) requestMessages(ctx context.Context, method, function, key, query string, body []byte) (http.Header, []byte, error) {
+	r := newRequest(ctx, method, key, query, bytes.NewReader(body))
 	r.Header.Set("Content-Type", entriesMediaType)
 	resp, _ := s.Do(function, Messages, r) // the response describes the error
 	if !isRead(r) {

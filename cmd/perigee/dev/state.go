@@ -8,11 +8,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/cmd/perigee/tour"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -49,16 +47,10 @@ func loadState(ctx context.Context, p *admin.UserClient, file string) error {
 		} else if err != nil {
 			return fmt.Errorf("read %s: %w", file, err)
 		}
-		r := remote.KeyRequest(http.MethodPut, k.Key, "", bytes.NewReader(k.Data()))
-		r.Header.Set(kv.HeaderQuiet, "1") // do not fire state triggers
-		if k.Type != "" {
-			r.Header.Set("Content-Type", k.Type)
-		}
-		resp, err := p.Bucket(ctx, k.Function, k.Bucket, r)
-		if err != nil {
+		options := kv.PutOptions{Type: k.Type, Quiet: true} // do not fire state triggers
+		if _, err := kv.Via(p, k.Function, k.Bucket).Put(ctx, k.Key, bytes.NewReader(k.Data()), options); err != nil {
 			return fmt.Errorf("restore %q of %s from %s: %w", k.Key, k.Function, file, err)
 		}
-		resp.Body.Close()
 	}
 }
 

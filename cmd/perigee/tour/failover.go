@@ -5,15 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
-	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 const (
@@ -85,17 +83,13 @@ func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*group.Repl
 func countVisits(ctx context.Context, via *devcluster.Member, first, last int, out io.Writer) error {
 	for want := first; want <= last; want++ {
 		start := time.Now()
-		resp, err := via.Client().Bucket(ctx, CounterFunction, "visits", remote.KeyRequest(http.MethodPost, "total", "add=1", http.NoBody))
+		got, err := kv.Via(via.Client(), CounterFunction, "visits").Add(ctx, "total", 1)
 		if err != nil {
 			return fmt.Errorf("increment the counter: %w", err)
 		}
-		got, err := io.ReadAll(resp.Body)
-		if err := errors.Join(err, resp.Body.Close()); err != nil {
-			return fmt.Errorf("increment the counter: %w", err)
-		}
 		took := time.Since(start)
-		if string(got) != strconv.Itoa(want) {
-			return fmt.Errorf("the counter is %s, expected %d", got, want)
+		if got != int64(want) {
+			return fmt.Errorf("the counter is %d, expected %d", got, want)
 		}
 		primary := ""
 		if r, _ := via.Client().StateReplication(ctx, CounterFunction); r != nil { // only for display

@@ -15,7 +15,7 @@ import (
 // Staging the input on the nodes instead would need twice the store's space on every replica.
 // No goroutine outlives an import.
 
-// Sender sends a request in the guest protocol to a store. An unsuccessful status is an error: 404 is fs.ErrNotExist,
+// Sender sends a request in the guest protocol to a blob store. An unsuccessful status is an error: 404 is fs.ErrNotExist,
 // and the refusal of a request that is invalid, does not fit or fails a condition is fs.ErrInvalid.
 type Sender = func(*http.Request) (*http.Response, error)
 

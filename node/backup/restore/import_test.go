@@ -31,13 +31,13 @@ func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 		"put it in a blob":   record("b", nats.MaxValue+1),
 		`"key" must`:         record(strings.Repeat("k", kv.MaxKey+1), 1),
 	} {
-		b := BucketImport{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Send: func(r *http.Request) (*http.Response, error) {
+		b := BucketImport{Space: Space{Used: 100, Limit: 1000, Setting: "state.b.size"}, Bucket: func(r *http.Request) (*http.Response, error) {
 			if r.Method != http.MethodGet {
 				t.Errorf("%s: %s was written", want, r.URL.Path)
 			}
 			return nil, fs.ErrNotExist
 		}}
-		if err := b.Import(strings.NewReader(record("a", 1) + last)); err == nil || !strings.Contains(err.Error(), want) {
+		if err := b.Import(t.Context(), strings.NewReader(record("a", 1)+last)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -1,18 +1,18 @@
 package restore
 
 import (
-	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // A group is a run of records with different keys. Its small records share one request and one commit.
@@ -25,7 +25,7 @@ const (
 )
 
 // write applies the selected records in groups.
-func (b *BucketImport) write(from io.Reader, selects pass) error {
+func (b *BucketImport) write(ctx context.Context, from io.Reader, selects pass) error {
 	var group []importRecord
 	var size int64
 	keys := map[string]bool{}
@@ -38,7 +38,7 @@ func (b *BucketImport) write(from io.Reader, selects pass) error {
 		// Large values still have to share their round trips.
 		isFull := len(group) == maxGroupRecords || (size >= maxGroupBytes && len(group) >= keyedbatch.Size)
 		if isFull || keys[e.Key] {
-			if err := b.writeGroup(group); err != nil {
+			if err := b.writeGroup(ctx, group); err != nil {
 				return err
 			}
 			group, size = nil, 0
@@ -53,12 +53,12 @@ func (b *BucketImport) write(from io.Reader, selects pass) error {
 	if err != nil {
 		return err
 	}
-	return b.writeGroup(group)
+	return b.writeGroup(ctx, group)
 }
 
-func (b *BucketImport) writeGroup(group []importRecord) error {
+func (b *BucketImport) writeGroup(ctx context.Context, group []importRecord) error {
 	if !b.writesSingly {
-		err := b.writeBatch(slices.DeleteFunc(slices.Clone(group), needsOwnRequest))
+		err := b.writeBatch(ctx, slices.DeleteFunc(slices.Clone(group), needsOwnRequest))
 		switch {
 		case err == nil:
 			group = slices.DeleteFunc(group, func(e importRecord) bool { return !needsOwnRequest(e) })
@@ -70,26 +70,17 @@ func (b *BucketImport) writeGroup(group []importRecord) error {
 			return err
 		}
 	}
-	return concurrently(group, func(_ int, e importRecord) error { return b.apply(e) })
-}
-
-// operation is an element of a batch (docs/reference/state-api.md).
-type operation struct {
-	Op     string          `json:"op"`
-	Key    string          `json:"key"`
-	ETag   json.RawMessage `json:"etag,omitempty"`
-	Type   string          `json:"type,omitempty"`
-	Base64 []byte          `json:"base64,omitzero"`
+	return concurrently(group, func(_ int, e importRecord) error { return b.apply(ctx, e) })
 }
 
 // writeBatch writes records together. If the store refuses them, neither the bucket nor the undo file has changed.
-func (b *BucketImport) writeBatch(records []importRecord) error {
-	changes, earlier, err := b.findChanges(records)
+func (b *BucketImport) writeBatch(ctx context.Context, records []importRecord) error {
+	changes, earlier, err := b.findChanges(ctx, records)
 	if err != nil || len(changes) == 0 {
 		return err
 	}
 	if b.Undo == nil {
-		return b.sendBatch(nil, changes)
+		return b.sendBatch(ctx, nil, changes)
 	}
 
 	undoSize, err := b.Undo.Seek(0, io.SeekCurrent)
@@ -99,7 +90,7 @@ func (b *BucketImport) writeBatch(records []importRecord) error {
 
 	// Reading a group takes many round trips. Without the checks, a value that an app has written since then would be lost
 	// for good.
-	var checks []operation
+	var checks []kv.Operation
 	for _, value := range earlier {
 		if b.saved[value.Key] {
 			continue
@@ -108,10 +99,10 @@ func (b *BucketImport) writeBatch(records []importRecord) error {
 			return fmt.Errorf("save the earlier value of %q: %w", value.Key, err)
 		}
 		etag, _ := json.Marshal(value.etag) // a string always encodes
-		checks = append(checks, operation{Op: "check", Key: value.Key, ETag: etag})
+		checks = append(checks, kv.Operation{Op: "check", Key: value.Key, ETag: etag})
 	}
 
-	err = b.sendBatch(checks, changes)
+	err = b.sendBatch(ctx, checks, changes)
 	if !errors.Is(err, fs.ErrInvalid) {
 		return err
 	}
@@ -124,14 +115,14 @@ func (b *BucketImport) writeBatch(records []importRecord) error {
 }
 
 // findChanges returns the records that have to be written, and the values that they replace if it had to read those.
-func (b *BucketImport) findChanges(records []importRecord) (changes []importRecord, earlier []storedValue, _ error) {
+func (b *BucketImport) findChanges(ctx context.Context, records []importRecord) (changes []importRecord, earlier []storedValue, _ error) {
 	if b.Undo == nil && !b.SkipEqual {
 		return records, nil, nil
 	}
 
 	present := make([]storedValue, len(records))
 	err := concurrently(records, func(i int, e importRecord) (err error) {
-		present[i], err = b.read(e.Key)
+		present[i], err = b.read(ctx, e.Key)
 		return err
 	})
 
@@ -149,28 +140,23 @@ func needsOwnRequest(e importRecord) bool {
 	return len(e.Data()) > maxBatchedBytes || strings.TrimSpace(e.Type) != e.Type
 }
 
-func (b *BucketImport) sendBatch(checks []operation, records []importRecord) error {
+func (b *BucketImport) sendBatch(ctx context.Context, checks []kv.Operation, records []importRecord) error {
 	operations := slices.Clone(checks)
 	for _, e := range records {
-		o := operation{Op: "put", Key: e.Key, Type: e.Type, Base64: append([]byte{}, e.Data()...)}
+		o := kv.Operation{Op: "put", Key: e.Key, Type: e.Type, Value: append([]byte{}, e.Data()...)}
 		if e.Deleted {
-			o = operation{Op: "delete", Key: e.Key}
+			o = kv.Operation{Op: "delete", Key: e.Key}
 		}
 		operations = append(operations, o)
 	}
-	body, _ := json.Marshal(map[string]any{"operations": operations}) // strings and bytes always encode
-
-	r := keyRequest(http.MethodPost, "", bytes.NewReader(body))
-	r.URL.RawQuery = "batch"
-	resp, err := b.Send(r)
-	if err != nil {
+	if err := b.Bucket.Batch(ctx, operations); err != nil {
 		return fmt.Errorf("write the batch that starts with %q: %w", records[0].Key, err)
 	}
 
 	for _, e := range records {
 		b.count(e)
 	}
-	return resp.Body.Close()
+	return nil
 }
 
 func concurrently(records []importRecord, f func(index int, e importRecord) error) error {

@@ -3,12 +3,12 @@ package restore
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"sync"
 	"time"
@@ -16,12 +16,13 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/bundle/selection"
 	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
+	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 // BucketImport is one import into a bucket.
 type BucketImport struct {
-	Send         Sender
+	Bucket       kv.Bucket
 	Space        Space
 	KeepsHistory bool      // so an overwritten value may free no space
 	Undo         *os.File  // optional; it is not buffered, so it also covers an import that is interrupted
@@ -38,7 +39,7 @@ type BucketImport struct {
 }
 
 // Import writes the records of an export, unless any of them is invalid. If a key is repeated, the later record wins.
-func (b *BucketImport) Import(in io.Reader) error {
+func (b *BucketImport) Import(ctx context.Context, in io.Reader) error {
 	b.saved = map[string]bool{}
 	return withInput(in, func(open func() io.Reader) error {
 		var writes []write
@@ -55,12 +56,12 @@ func (b *BucketImport) Import(in io.Reader) error {
 			return fmt.Errorf("nothing was written: %w", err)
 		}
 
-		passes, err := b.plan(writes, open)
+		passes, err := b.plan(ctx, writes, open)
 		if err != nil {
 			return err
 		}
 		for _, selects := range passes {
-			if err := b.write(open(), selects); err != nil {
+			if err := b.write(ctx, open(), selects); err != nil {
 				return err
 			}
 		}
@@ -68,13 +69,13 @@ func (b *BucketImport) Import(in io.Reader) error {
 	})
 }
 
-func (b *BucketImport) plan(writes []write, open func() io.Reader) ([]pass, error) {
+func (b *BucketImport) plan(ctx context.Context, writes []write, open func() io.Reader) ([]pass, error) {
 	var equal sync.Map // only with a history does it matter which writes are skipped
 	if b.KeepsHistory && b.SkipEqual && b.Space.Limit > 0 {
 		var reads keyedbatch.Batch
 		err := b.each(open(), func(_ int, e importRecord) error {
 			return reads.Start(e.Key, func() error {
-				present, err := b.read(e.Key)
+				present, err := b.read(ctx, e.Key)
 				equal.Store(e.Key, present.sameValue(e))
 				return err
 			})
@@ -87,7 +88,7 @@ func (b *BucketImport) plan(writes []write, open func() io.Reader) ([]pass, erro
 		if skipped, _ := equal.Load(w.key); b.KeepsHistory && w.size > 0 && skipped != true {
 			return 0, nil
 		}
-		present, err := b.read(w.key)
+		present, err := b.read(ctx, w.key)
 		if present.Type == untyped { // it may be stored without a type
 			present.Type = ""
 		}
@@ -117,9 +118,9 @@ func (b *BucketImport) each(from io.Reader, f func(index int, e importRecord) er
 }
 
 // apply writes one record in a request of its own.
-func (b *BucketImport) apply(e importRecord) error {
+func (b *BucketImport) apply(ctx context.Context, e importRecord) error {
 	if b.Undo != nil || b.SkipEqual {
-		present, err := b.read(e.Key)
+		present, err := b.read(ctx, e.Key)
 		if err != nil || (b.SkipEqual && present.sameValue(e)) {
 			return err
 		}
@@ -128,19 +129,17 @@ func (b *BucketImport) apply(e importRecord) error {
 		}
 	}
 
-	r := keyRequest(http.MethodPut, e.Key, bytes.NewReader(e.Data()))
+	var err error
 	if e.Deleted {
-		r = keyRequest(http.MethodDelete, e.Key, nil)
-	} else if e.Type != "" {
-		r.Header.Set("Content-Type", e.Type)
+		err = b.Bucket.Delete(ctx, e.Key)
+	} else {
+		_, err = b.Bucket.Put(ctx, e.Key, bytes.NewReader(e.Data()), kv.PutOptions{Type: e.Type})
 	}
-
-	resp, err := b.Send(r)
 	if err != nil {
 		return fmt.Errorf("write %q: %w", e.Key, err)
 	}
 	b.count(e)
-	return resp.Body.Close()
+	return nil
 }
 
 // count reports a record that has been applied.
@@ -194,23 +193,16 @@ type storedValue struct {
 	etag *string // nil if the key has no value
 }
 
-func (b *BucketImport) read(key string) (e storedValue, err error) {
-	resp, err := b.Send(keyRequest(http.MethodGet, key, nil))
+func (b *BucketImport) read(ctx context.Context, key string) (e storedValue, err error) {
+	value, err := b.Bucket.Get(ctx, key)
 	e.Key, e.Deleted = key, errors.Is(err, fs.ErrNotExist)
 	if e.Deleted {
 		return e, nil
 	} else if err != nil {
 		return e, fmt.Errorf("read %q: %w", key, err)
 	}
-	defer resp.Body.Close()
-	e.Type = resp.Header.Get("Content-Type")
-	e.etag = new(resp.Header.Get("ETag"))
-	e.Base64, err = io.ReadAll(resp.Body)
-	return e, err
-}
-
-func keyRequest(method, key string, value io.Reader) *http.Request {
-	r, _ := http.NewRequest(method, "http://bucket/", value) // the URL is constant
-	r.URL.Path += key
-	return r
+	e.Type = value.Type
+	e.Base64 = value.Data
+	e.etag = &value.ETag
+	return e, nil
 }

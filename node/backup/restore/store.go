@@ -5,11 +5,8 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -59,7 +56,7 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 
 // BucketChanges passes the input of `perigee state import` to use. Importing it makes the live bucket equal to this one, or
 // only one key if key is not "". Deletions come first, to make room.
-func (s Store) BucketChanges(ctx context.Context, live Sender, key string, use func(io.Reader) error) error {
+func (s Store) BucketChanges(ctx context.Context, live kv.Bucket, key string, use func(io.Reader) error) error {
 	if key != "" {
 		record, err := s.record(key)
 		if err != nil {
@@ -97,30 +94,19 @@ func (s Store) record(key string) (record []byte, err error) {
 	return record, err
 }
 
-func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live Sender, w io.Writer) error {
-	for query := (url.Values{"order": {"key"}}); ; {
-		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://bucket/?"+query.Encode(), nil) // the URL is valid
-		resp, err := live(r)
+func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live kv.Bucket, w io.Writer) error {
+	for k, err := range live.List(ctx, kv.ListOptions{ByKey: true}) {
 		if err != nil {
 			return err
 		}
-		var page kv.List
-		if err := errors.Join(json.NewDecoder(resp.Body).Decode(&page), resp.Body.Close()); err != nil {
+		if s.entry(tx, k.Key) != nil || tx.Err() != nil {
+			continue
+		}
+		if err := json.NewEncoder(w).Encode(map[string]any{"key": k.Key, "deleted": true}); err != nil {
 			return err
 		}
-		for _, k := range page.Keys {
-			if s.entry(tx, k.Key) != nil || tx.Err() != nil {
-				continue
-			}
-			if err := json.NewEncoder(w).Encode(map[string]any{"key": k.Key, "deleted": true}); err != nil {
-				return err
-			}
-		}
-		if page.Next == "" {
-			return nil
-		}
-		query.Set("from", page.Next)
 	}
+	return nil
 }
 
 // RevertBlobs makes the live blob store equal to this one, or only one object if key is not "".

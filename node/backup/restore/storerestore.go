@@ -147,7 +147,7 @@ func (c *Cluster) revertBlobs(ctx context.Context, saved Store, o StoreOptions, 
 func (c *Cluster) revertBucket(ctx context.Context, saved Store, o StoreOptions, space Space, undo *os.File) (RestoredItems, error) {
 	const keysPerReport = 1000
 	b := &BucketImport{
-		Send:         func(r *http.Request) (*http.Response, error) { return c.Admin.Bucket(ctx, o.Live.Name, o.Name, r) },
+		Bucket:       kv.Via(c.Admin, o.Live.Name, o.Name),
 		Space:        space,
 		KeepsHistory: o.Live.State[o.Name].History > 0,
 		Undo:         undo,
@@ -158,6 +158,6 @@ func (c *Cluster) revertBucket(ctx context.Context, saved Store, o StoreOptions,
 			}
 		},
 	}
-	err := saved.BucketChanges(ctx, b.Send, o.Item, b.Import)
+	err := saved.BucketChanges(ctx, b.Bucket, o.Item, func(changes io.Reader) error { return b.Import(ctx, changes) })
 	return RestoredItems{Written: b.Written, Deleted: b.Deleted}, err
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Config holds the dependencies of a Runner.
@@ -29,8 +30,8 @@ type Config struct {
 	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
 	Resting func() bool                           // reports that a new process has taken over during an upgrade
 
-	State func(function, bucket string, r *http.Request) (*http.Response, error) // serves a bucket request
-	Serve trigger.Serve
+	Bucket func(function, name string) kv.Bucket // see kv.Service.Bucket
+	Serve  trigger.Serve
 
 	Logger *slog.Logger // default slog.Default()
 
@@ -58,7 +59,7 @@ func New(c Config) *Runner {
 	return &Runner{
 		cfg:      c,
 		log:      cmp.Or(c.Logger, slog.Default()),
-		runStore: runStore{c.State},
+		runStore: runStore{c.Bucket},
 		led:      group.LedTracker{Self: c.Self, Led: c.Led},
 	}
 }

@@ -143,11 +143,13 @@ func (w *world) start(t testing.TB, id perigee.NodeID) (stop func(kill bool)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := New(Config{
 		Self: id, Resting: func() bool { return false }, Serve: w.serve, Logger: slog.New(slog.DiscardHandler),
-		State: func(function, bucket string, r *http.Request) (*http.Response, error) {
-			if dead.Load() || w.cutOff.Load() == id {
-				return nil, errors.New("this node is dead")
+		Bucket: func(function, bucket string) kv.Bucket {
+			return func(r *http.Request) (*http.Response, error) {
+				if dead.Load() || w.cutOff.Load() == id {
+					return nil, errors.New("this node is dead")
+				}
+				return w.state(function, bucket, r)
 			}
-			return w.state(function, bucket, r)
 		},
 		View: func() *perigee.View {
 			w.mu.Lock()

@@ -5,11 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
+	"io/fs"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -26,7 +23,7 @@ const maxStoredRuns = 20
 
 // runStore records scheduled runs in the function's key-value storage, with one key "<schedule>/<local time>" per run.
 type runStore struct {
-	doBucketRequest func(function, bucket string, r *http.Request) (*http.Response, error)
+	bucket func(function, name string) kv.Bucket
 }
 
 // storedRun is a run with the ETag of its last read or write. The ETag of a new run is empty.
@@ -51,43 +48,18 @@ var (
 	errNoRunRecord       = errors.New("the record of this scheduled run no longer exists")
 )
 
-func (b runStore) roundTrip(ctx context.Context, function string, r *http.Request) (*http.Response, []byte, error) {
-	resp, err := b.doBucketRequest(function, kv.Schedules, r.WithContext(ctx))
-	if err != nil {
-		return resp, nil, err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode >= 300 && resp.StatusCode != http.StatusPreconditionFailed {
-		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(body))
-	}
-	return resp, body, err
-}
-
-func newBucketRequest(method, key, query string, body []byte) *http.Request {
-	r, _ := http.NewRequest(method, "http://bucket/", bytes.NewReader(body)) // the method and URL are always valid
-	r.URL.Path, r.URL.RawQuery = "/"+key, query
-	return r
-}
+func (b runStore) runsOf(function string) kv.Bucket { return b.bucket(function, kv.Schedules) }
 
 // listRunKeys returns the keys of a schedule's runs, the latest first.
 func (b runStore) listRunKeys(ctx context.Context, function, id string) (keys []string, err error) {
 	times := map[string]time.Time{}
-	for from := "1"; from != ""; {
-		_, body, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodGet, "", url.Values{"prefix": {id + "/"}, "from": {from}}.Encode(), nil))
+	for k, err := range b.runsOf(function).List(ctx, kv.ListOptions{Prefix: id + "/"}) {
 		if err != nil {
 			return nil, err
 		}
-		var list kv.List
-		if err := json.Unmarshal(body, &list); err != nil {
-			return nil, err
+		if t, err := time.Parse(time.RFC3339, strings.TrimPrefix(k.Key, id+"/")); err == nil {
+			times[k.Key] = t
 		}
-		for _, k := range list.Keys {
-			if t, err := time.Parse(time.RFC3339, strings.TrimPrefix(k.Key, id+"/")); err == nil {
-				times[k.Key] = t
-			}
-		}
-		from = list.Next
 	}
 	keys = slices.Collect(maps.Keys(times))
 	slices.SortFunc(keys, func(x, y string) int { return times[y].Compare(times[x]) })
@@ -95,14 +67,14 @@ func (b runStore) listRunKeys(ctx context.Context, function, id string) (keys []
 }
 
 func (b runStore) read(ctx context.Context, function, key string) (*storedRun, error) {
-	resp, body, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodGet, key, "", nil))
-	if resp != nil && resp.StatusCode == http.StatusNotFound {
+	value, err := b.runsOf(function).Get(ctx, key)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errNoRunRecord
 	} else if err != nil {
 		return nil, err
 	}
-	e := &storedRun{etag: resp.Header.Get("Etag")}
-	return e, json.Unmarshal(body, &e.Run)
+	e := &storedRun{etag: value.ETag}
+	return e, json.Unmarshal(value.Data, &e.Run)
 }
 
 // latestRun returns the most recently started run, or nil.
@@ -120,18 +92,8 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 	if err != nil {
 		return err
 	}
-	r := newBucketRequest(http.MethodPut, e.key(id), "", body)
-	r.Header.Set("Content-Type", "application/json")
-	if e.etag == "" {
-		r.Header.Set("If-None-Match", "*")
-	} else {
-		r.Header.Set("If-Match", e.etag)
-	}
-	resp, _, err := b.roundTrip(ctx, function, r)
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode == http.StatusPreconditionFailed {
+	etag, err := b.runsOf(function).Put(ctx, e.key(id), bytes.NewReader(body), kv.PutOptions{Type: "application/json", IfETag: &e.etag})
+	if errors.Is(err, kv.ErrConflict) {
 		if e.etag == "" {
 			return errRunRecordConflict
 		}
@@ -147,14 +109,16 @@ func (b runStore) write(ctx context.Context, function, id string, e *storedRun) 
 		e.etag = current.etag // an earlier write of this node succeeded, but its response was lost
 		return b.write(ctx, function, id, e)
 	}
-	e.etag = resp.Header.Get("Etag")
+	if err != nil {
+		return err
+	}
+	e.etag = etag
 	return nil
 }
 
 // forget deletes the record of a run.
 func (b runStore) forget(ctx context.Context, function, id string, e *storedRun) error {
-	_, _, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodDelete, e.key(id), "", nil))
-	return err
+	return b.runsOf(function).Delete(ctx, e.key(id))
 }
 
 // prune deletes all but the latest maxStoredRuns runs.
@@ -164,7 +128,7 @@ func (b runStore) prune(ctx context.Context, function, id string) error {
 		return err
 	}
 	for _, key := range keys[min(maxStoredRuns, len(keys)):] {
-		if _, _, err := b.roundTrip(ctx, function, newBucketRequest(http.MethodDelete, key, "", nil)); err != nil {
+		if err := b.runsOf(function).Delete(ctx, key); err != nil {
 			return err
 		}
 	}

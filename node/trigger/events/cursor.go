@@ -1,12 +1,10 @@
 package events
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"net/http"
+	"io/fs"
+	"strings"
 
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -21,24 +19,18 @@ type eventCursor struct {
 // errCursorConflict means that another node wrote the cursor, which can happen while the primary changes.
 var errCursorConflict = errors.New("another node has updated the event cursor")
 
-func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (n eventCursor, err error) {
-	resp, body, err := r.doBucketRequest(ctx, j.function, kv.Events, http.MethodGet, j.trigger.QueueName, "", nil, nil)
-	if resp != nil && resp.StatusCode == http.StatusNotFound {
-		return n, nil
+func (r *Runner) readCursor(ctx context.Context, j eventSubscription) (eventCursor, error) {
+	value, err := r.bucket(j.function, kv.Events).Get(ctx, j.trigger.QueueName)
+	if errors.Is(err, fs.ErrNotExist) {
+		return eventCursor{}, nil
 	}
-	if err != nil {
-		return n, err
-	}
-	return eventCursor{string(body), resp.Header.Get("Etag")}, nil
+	return eventCursor{string(value.Data), value.ETag}, err
 }
 
 func (r *Runner) writeCursor(ctx context.Context, j eventSubscription, previous eventCursor, position string) error {
-	h := http.Header{"If-Match": {previous.etag}}
-	if previous.etag == "" {
-		h = http.Header{"If-None-Match": {"*"}}
-	}
-	resp, _, err := r.doBucketRequest(ctx, j.function, kv.Events, http.MethodPut, j.trigger.QueueName, "", h, []byte(position))
-	if resp != nil && resp.StatusCode == http.StatusPreconditionFailed {
+	cursors := r.bucket(j.function, kv.Events)
+	_, err := cursors.Put(ctx, j.trigger.QueueName, strings.NewReader(position), kv.PutOptions{IfETag: &previous.etag})
+	if errors.Is(err, kv.ErrConflict) {
 		return errCursorConflict
 	}
 	return err
@@ -65,7 +57,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 		err = r.writeCursor(ctx, unique, atUnique, atShort.position)
 	case j == short && atUnique.etag != "":
 		if err = r.writeCursor(ctx, short, atShort, atUnique.position); err == nil {
-			_, _, err = r.doBucketRequest(ctx, j.function, kv.Events, http.MethodDelete, unique.trigger.QueueName, "", nil, nil)
+			err = r.bucket(j.function, kv.Events).Delete(ctx, unique.trigger.QueueName)
 		}
 	}
 	return err
@@ -79,24 +71,4 @@ func (r *Runner) wasLastUserOfQueueName(j eventSubscription) bool {
 		return j.trigger.SameEventSource(t)
 	}
 	return false
-}
-
-// doBucketRequest sends a bucket request and reads the response. It also returns the response if its status is an
-// error.
-func (r *Runner) doBucketRequest(ctx context.Context, function, bucket, method, key, query string, h http.Header, body []byte) (*http.Response, []byte, error) {
-	in, err := http.NewRequestWithContext(ctx, method, "http://bucket/", bytes.NewReader(body))
-	if err != nil {
-		return nil, nil, err
-	}
-	in.URL.Path, in.URL.RawQuery = "/"+key, query
-	for name, values := range h {
-		in.Header[name] = values
-	}
-	resp, _ := r.cfg.State(function, bucket, in) // the response describes the error
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode >= http.StatusMultipleChoices {
-		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(answer))
-	}
-	return resp, answer, err
 }

@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -20,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Config holds the dependencies of a Runner.
@@ -29,7 +29,7 @@ type Config struct {
 	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
 	Resting func() bool                           // reports that a new process has taken over during an upgrade
 
-	State   func(function, bucket string, r *http.Request) (*http.Response, error)        // serves a bucket request
+	Bucket  func(function, name string) kv.Bucket                                         // see kv.Service.Bucket
 	Written func(function, bucket string) <-chan struct{}                                 // closed at the next write; nil if another process or node owns the bucket
 	Send    func(ctx context.Context, function, line string, list ...queue.Message) error // enqueues messages
 
@@ -192,4 +192,8 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 func (r *Runner) triggers(function string) trigger.FunctionTriggers {
 	v := r.cfg.View()
 	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
+}
+
+func (r *Runner) bucket(function, name string) kv.Bucket {
+	return r.cfg.Bucket(function, name).WithStatus()
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
@@ -92,11 +93,13 @@ func (w *world) start() (r *Runner, stop func()) {
 	})
 	r = New(Config{
 		Self: "a", View: w.View, Watch: watch, Resting: resting, Written: w.state.Written, Send: w.queue.Send, Logger: logger,
-		State: func(function, bucket string, r *http.Request) (*http.Response, error) {
-			if r.Method == http.MethodPut && w.forgetful.Load() {
-				return &http.Response{StatusCode: 503, Body: http.NoBody}, errors.New("no room")
+		Bucket: func(function, bucket string) kv.Bucket {
+			return func(r *http.Request) (*http.Response, error) {
+				if r.Method == http.MethodPut && w.forgetful.Load() {
+					return &http.Response{StatusCode: 503, Body: http.NoBody}, errors.New("no room")
+				}
+				return w.state.Do(function, bucket, r)
 			}
-			return w.state.Do(function, bucket, r)
 		},
 	})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -149,7 +152,7 @@ func (w *world) awaitEmptyQueues() {
 // counts as having died before the trigger was added.
 func (w *world) awaitNodeDiedCursor() {
 	w.t.Helper()
-	r := New(Config{Self: "a", View: w.View, Resting: func() bool { return false }, State: w.state.Do})
+	r := New(Config{Self: "a", View: w.View, Resting: func() bool { return false }, Bucket: w.state.Bucket})
 	for j := range r.assignedSubscriptions() {
 		if j.trigger.Event == perigee.EventNodeDied {
 			poll.Until(w.t, "the trigger for dead nodes has a cursor", func() bool {

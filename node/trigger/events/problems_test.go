@@ -19,9 +19,9 @@ func TestProblemEventsSurviveAFailover(t *testing.T) {
 	o := ProblemObservation{Problems: []admin.Problem{{Kind: admin.ProblemNoSigner, Severity: admin.SeverityWarning}}}
 	var ids []string
 	r := New(Config{
-		Self:  "a",
-		View:  w.View,
-		State: w.state.Do,
+		Self:   "a",
+		View:   w.View,
+		Bucket: w.state.Bucket,
 		Problems: func(context.Context, *perigee.Revision) (ProblemObservation, bool) {
 			o.At = o.At.Add(time.Minute)
 			return o, true

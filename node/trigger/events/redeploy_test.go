@@ -30,7 +30,7 @@ func (w *world) poll(want ...string) {
 	w.t.Helper()
 	var got []string
 	r := New(Config{
-		Self: "a", View: w.View, Resting: func() bool { return false }, State: w.state.Do,
+		Self: "a", View: w.View, Resting: func() bool { return false }, Bucket: w.state.Bucket,
 		Send: func(_ context.Context, _, _ string, list ...queue.Message) error {
 			for _, m := range list {
 				got = append(got, m.Header.Get("Ce-Subject"))

@@ -48,17 +48,9 @@ type bucketChangeEvent struct {
 // pollBucketChanges returns the changes to a bucket since the trigger was deployed. The position is a kv.Changes mark.
 func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
-	q := url.Values{"changes": {""}, "prefix": {t.Prefix}, "after": {position}}
 	since, added := r.triggers(j.function).DeployedSince(j.trigger)
-	if position == "" {
-		q.Set("since", strconv.FormatInt(since.UnixMilli(), 10))
-	}
-	_, body, err := r.doBucketRequest(ctx, j.function, t.State, http.MethodGet, "", q.Encode(), nil, nil)
+	page, err := r.bucket(j.function, t.State).Changes(ctx, t.Prefix, position, since)
 	if err != nil {
-		return nil, position, false, err
-	}
-	var page kv.Changes
-	if err := json.Unmarshal(body, &page); err != nil {
 		return nil, position, false, err
 	}
 	for _, c := range page.Keys {

@@ -5,8 +5,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"path"
 	"slices"
@@ -148,11 +150,12 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	function, name := manifest.Name, manifest.QueueNames()[slices.Index(manifest.On, *t)]
 	sum := sha256.Sum256([]byte(e.ID))
 	key := name + "/" + hex.EncodeToString(sum[:])
-	resp, _, err := r.doBucketRequest(ctx, function, kv.Webhooks, http.MethodGet, key, "", nil, nil)
+	seen := r.bucket(function, kv.Webhooks)
+	_, err = seen.Get(ctx, key)
 	if err == nil {
 		return true, nil
 	}
-	if resp == nil || resp.StatusCode != http.StatusNotFound {
+	if !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
 
@@ -179,6 +182,6 @@ func (r *Runner) enqueueWebhook(ctx context.Context, manifest *perigee.Manifest,
 	if err := r.cfg.Send(ctx, function, name, m); err != nil {
 		return false, err
 	}
-	_, _, err = r.doBucketRequest(ctx, function, kv.Webhooks, http.MethodPut, key, "", nil, nil)
+	_, err = seen.Put(ctx, key, nil, kv.PutOptions{})
 	return false, err
 }

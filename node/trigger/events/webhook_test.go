@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/webhook"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // guest stands in for the runtime behind a Gate.
@@ -92,8 +93,10 @@ func TestWebhookIsDeliveredOnceAndOnlyWithValidSignature(t *testing.T) {
 		t.Errorf("the same again: %d", got)
 	}
 	w.want("webhook /hub push")
-	g.Runner = New(Config{State: func(_, _ string, r *http.Request) (*http.Response, error) {
-		return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody, Request: r}, errors.New("the home can't be reached")
+	g.Runner = New(Config{Bucket: func(_, _ string) kv.Bucket {
+		return func(r *http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusServiceUnavailable, Body: http.NoBody, Request: r}, errors.New("the home can't be reached")
+		}
 	}})
 	if got := post("POST", "/hub", "new", "6", "{}"); got != 503 {
 		t.Errorf("without a home: %d", got)

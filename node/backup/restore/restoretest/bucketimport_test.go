@@ -11,22 +11,22 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/perigee-edge/perigee/cmd/perigee/remote"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/devcluster"
+	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // importInto imports records, and returns the number of requests by their method.
 func (w *world) importInto(bucket string, b *restore.BucketImport, records string) (requests map[string]int, _ error) {
 	var mu sync.Mutex
 	requests = map[string]int{}
-	b.Send = func(r *http.Request) (*http.Response, error) {
+	b.Bucket = func(r *http.Request) (*http.Response, error) {
 		mu.Lock()
 		requests[r.Method]++
 		mu.Unlock()
 		return w.operator.Bucket(w.ctx, "shop", bucket, r)
 	}
-	return requests, b.Import(strings.NewReader(records))
+	return requests, b.Import(w.ctx, strings.NewReader(records))
 }
 
 // expectValues checks the type and the value of keys, or with "" their absence.
@@ -34,10 +34,10 @@ func (w *world) expectValues(bucket string, values map[string]string) {
 	w.t.Helper()
 	for key, want := range values {
 		got := ""
-		resp, err := w.operator.Bucket(w.ctx, "shop", bucket, remote.KeyRequest("GET", key, "", nil))
+		value, err := kv.Via(w.operator, "shop", bucket).Get(w.ctx, key)
 		if !errors.Is(err, fs.ErrNotExist) {
 			w.must(err)
-			got = resp.Header.Get("Content-Type") + " " + w.read(resp.Body, nil)
+			got = value.Type + " " + string(value.Data)
 		}
 		if got != want {
 			w.t.Errorf("%s is %.80q, want %.80q", key, got, want)
@@ -102,14 +102,14 @@ func TestUndoFileHasWhatAnAppWroteWhileAGroupWasRead(t *testing.T) {
 			undo, err := restore.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
 			w.must(err)
 			defer undo.Close()
-			b := &restore.BucketImport{Undo: undo, Send: func(r *http.Request) (*http.Response, error) {
+			b := &restore.BucketImport{Undo: undo, Bucket: func(r *http.Request) (*http.Response, error) {
 				if r.Method == http.MethodPost {
 					w.bucket("PUT", key, "from the app")
 				}
 				return w.operator.Bucket(w.ctx, "shop", "carts", r)
 			}}
 			large := strings.Repeat("x", 100_000)
-			w.must(b.Import(strings.NewReader(`{"key": "changed", "value": "1"} {"key": "added", "value": "2"} {"key": "large", "value": "` + large + `"}`)))
+			w.must(b.Import(t.Context(), strings.NewReader(`{"key": "changed", "value": "1"} {"key": "added", "value": "2"} {"key": "large", "value": "`+large+`"}`)))
 			w.expectValues("carts", map[string]string{"changed": untyped + "1", "added": untyped + "2", "large": untyped + large})
 
 			records := w.read(os.Open(undo.Name()))
@@ -130,13 +130,13 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 	w.deploy("size = '1MiB'")
 
 	// The node refuses a batch with a condition as it does one for a bucket in NATS.
-	refusing := &restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) {
+	refusing := &restore.BucketImport{Bucket: func(r *http.Request) (*http.Response, error) {
 		if r.Method == http.MethodPost {
 			r.Header.Set("If-Match", "*")
 		}
 		return w.operator.Bucket(w.ctx, "shop", "carts", r)
 	}}
-	w.must(refusing.Import(strings.NewReader(`{"key": "a", "value": "1"} {"key": "b", "value": "2"} {"key": "b", "deleted": true}`)))
+	w.must(refusing.Import(t.Context(), strings.NewReader(`{"key": "a", "value": "1"} {"key": "b", "value": "2"} {"key": "b", "deleted": true}`)))
 	w.expectValues("carts", map[string]string{"a": untyped + "1", "b": ""})
 
 	var records strings.Builder
@@ -153,13 +153,13 @@ func TestImportWritesSinglyIfABatchIsRefused(t *testing.T) {
 }
 
 func TestImportDoesNotRepeatABatchThatMayHaveBeenApplied(t *testing.T) {
-	b := &restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) {
+	b := &restore.BucketImport{Bucket: func(r *http.Request) (*http.Response, error) {
 		if r.Method != http.MethodPost {
 			t.Errorf("%s would fire its trigger again", r.URL.Path)
 		}
 		return nil, errInjected
 	}}
-	if err := b.Import(strings.NewReader(`{"key": "a", "value": "1"}`)); !errors.Is(err, errInjected) {
+	if err := b.Import(t.Context(), strings.NewReader(`{"key": "a", "value": "1"}`)); !errors.Is(err, errInjected) {
 		t.Errorf("got %v", err)
 	}
 }

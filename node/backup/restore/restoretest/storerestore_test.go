@@ -40,8 +40,8 @@ func TestFailedRestoreOfABucketCanBeUndone(t *testing.T) {
 			return err
 		})
 		if result.UndoFile != "" {
-			undo := restore.BucketImport{Send: func(r *http.Request) (*http.Response, error) { return w.operator.Bucket(w.ctx, "shop", "carts", r) }}
-			w.must(undo.Import(strings.NewReader(w.read(os.Open(result.UndoFile)))))
+			undo := restore.BucketImport{Bucket: kv.Via(w.operator, "shop", "carts")}
+			w.must(undo.Import(w.ctx, strings.NewReader(w.read(os.Open(result.UndoFile)))))
 		}
 		w.expect(second, "new")
 		w.contains(w.bucket("GET", "added", ""), "later")

@@ -164,7 +164,10 @@ func (w *world) function() *admin.FunctionStatus {
 
 func (w *world) bucket(method, key, value string) string {
 	w.t.Helper()
-	resp, err := w.operator.Bucket(w.ctx, "shop", "carts", remote.KeyRequest(method, key, "", strings.NewReader(value)))
+	r, err := http.NewRequest(method, "/", strings.NewReader(value))
+	w.must(err)
+	r.URL.Path += key
+	resp, err := w.operator.Bucket(w.ctx, "shop", "carts", r)
 	w.must(err)
 	return w.read(resp.Body, nil)
 }
