@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -23,7 +22,7 @@ type clientLatencies struct {
 	localRTTs *gateways.RoundTrips
 	self      perigee.NodeID
 	view      func() *perigee.View
-	fetch     func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
+	control   func(perigee.NodeID) http.RoundTripper
 	log       *slog.Logger
 
 	rttByNetwork atomic.Pointer[map[netip.Prefix]map[perigee.Region]time.Duration]
@@ -36,15 +35,18 @@ const (
 )
 
 func newClientLatencies(n *Node) *clientLatencies {
-	return &clientLatencies{localRTTs: gateways.NewRoundTrips(), self: n.ID(), view: n.View, fetch: n.fetchFromPeer, log: n.log}
+	return &clientLatencies{localRTTs: gateways.NewRoundTrips(), self: n.ID(), view: n.View, control: n.meshLink.Control, log: n.log}
 }
 
 func (d *clientLatencies) observe(client netip.Addr, rtt time.Duration) {
 	d.localRTTs.Observe(client, rtt, time.Now())
 }
 
-func (d *clientLatencies) serve(w http.ResponseWriter, _ *http.Request) {
-	peercall.WriteJSON(w, http.StatusOK, d.localRTTs.Figures(time.Now()))
+// distancesMethod returns a gateway's round-trip times to client networks, in microseconds.
+var distancesMethod = peercall.Method[peercall.None, map[netip.Prefix]uint32]{Route: "GET /distances", Timeout: latencyPollTimeout}
+
+func (d *clientLatencies) serve(context.Context, perigee.NodeClaims, peercall.None) (map[netip.Prefix]uint32, error) {
+	return d.localRTTs.Figures(time.Now()), nil
 }
 
 // rttByRegion returns the lowest measured round-trip time from a client's network to each region. It is called for every
@@ -110,12 +112,7 @@ func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeI
 	if id == d.self {
 		return d.localRTTs.Figures(time.Now())
 	}
-	ctx, cancel := context.WithTimeout(ctx, latencyPollTimeout)
-	defer cancel()
-	b, err := d.fetch(ctx, id, "/distances")
-	if err == nil {
-		err = json.Unmarshal(b, &rttMicros)
-	}
+	rttMicros, err := distancesMethod.Send(ctx, d.control(id), peercall.None{})
 	if err != nil {
 		d.log.Debug("failed to fetch client latencies from a gateway", "peer", id, "err", err)
 		return nil

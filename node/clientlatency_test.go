@@ -1,16 +1,19 @@
 package node
 
 import (
-	"context"
+	"bytes"
 	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
+	"github.com/perigee-edge/perigee/internal/test/member"
 )
 
 // The lowest latency to each region counts. Nodes that do not respond, send malformed data or are not gateways are
@@ -29,7 +32,7 @@ func TestClientLatencyToRegionIsLowestThatItsGatewaysReport(t *testing.T) {
 	}
 	network := netip.MustParsePrefix("198.51.100.0/24")
 	d := &clientLatencies{localRTTs: gateways.NewRoundTrips(), self: "n-fra-1", view: func() *perigee.View { return v }, log: slog.New(slog.DiscardHandler)}
-	d.fetch = func(_ context.Context, from perigee.NodeID, path string) ([]byte, error) {
+	answer := func(from perigee.NodeID, path string) ([]byte, error) {
 		switch {
 		case path != "/distances":
 			t.Errorf("asked %s for %s", from, path)
@@ -41,6 +44,12 @@ func TestClientLatencyToRegionIsLowestThatItsGatewaysReport(t *testing.T) {
 			return []byte("[1]"), nil
 		}
 		return nil, errors.New("unreachable")
+	}
+	d.control = func(id perigee.NodeID) http.RoundTripper {
+		return member.Peer(func(r *http.Request) (*http.Response, error) {
+			body, err := answer(id, r.URL.RequestURI())
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(body))}, err
+		})
 	}
 	client := netip.MustParseAddr("198.51.100.77")
 	if got := d.rttByRegion(client); got != nil {

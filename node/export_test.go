@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
@@ -81,5 +82,5 @@ func AdvanceBytes(n *Node) int64 { return n.replicator.AdvanceBytes() }
 
 // FetchFromPeer sends a GET request over the control connection.
 func FetchFromPeer(ctx context.Context, n *Node, id perigee.NodeID, path string) ([]byte, error) {
-	return n.fetchFromPeer(ctx, id, path)
+	return peercall.Fetch(ctx, n.meshLink.Control(id), path)
 }

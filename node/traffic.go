@@ -7,7 +7,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
-	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/node/routeprofile"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -49,7 +48,6 @@ func (n *Node) initRouteProfiles(mux *http.ServeMux) {
 		Self:    n.ID(),
 		View:    n.View,
 		Control: n.meshLink.Control,
-		PeerOf:  peercall.PeerOf,
 		RTT:     n.meshLink.RTT,
 		Connect: n.egress.ConnectLatency,
 		File:    n.cfg.Dir.Path("routes.json"),

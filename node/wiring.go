@@ -225,7 +225,7 @@ func (n *Node) initComponents() error {
 	if err := n.initGeoRouting(); err != nil {
 		return err
 	}
-	mux.Handle("GET /distances", peercall.MembersOnly(n.clientLatencies.serve))
+	distancesMethod.Handle(mux, n.clientLatencies.serve)
 	if err := n.initGateway(); err != nil {
 		return err
 	}
@@ -312,14 +312,11 @@ func (n *Node) initDeployer() {
 // handlePeerRoutes registers the routes by which peers gossip, deploy and have certificates signed.
 func (n *Node) handlePeerRoutes(mux *http.ServeMux, server *join.Server) {
 	mux.Handle("/gossip/", n.gossip.Handler())
-	mux.Handle("/bundles", n.deployer.BundleHandler(n.trackPendingWrite))
-	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
-	mux.Handle("POST /placement", n.trackPendingWrite(peercall.MembersOnly(n.deployer.ServeNodePlacement)))
+	n.deployer.Handle(mux, n.trackPendingWrite)
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.HandleFunc("POST /passwords/{function}/{name}/{version}", n.secrets.ServePasswordDigest)
 	mux.Handle("POST /containers/wake/{revision}", peercall.MembersOnly(n.replicator.ServeWake))
 	mux.Handle("POST /hasten-load/{function}", peercall.MembersOnly(n.replicator.ServeHasten))
-	mux.Handle("POST /containers/start", peercall.MembersOnly(n.deployer.ServeContainerStart))
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
 	mux.Handle("POST /web/ca", peercall.MembersOnly(n.webCertSigner.ServeRoot))

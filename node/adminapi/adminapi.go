@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor/traffic"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // API has the handlers of every subject.
@@ -66,6 +67,10 @@ func (m *Member) ID() perigee.NodeID { return m.Claims().ID }
 
 // View returns the node's current view of the cluster.
 func (m *Member) View() *perigee.View { return m.Gossip.View() }
+
+func (m *Member) caller() peercall.Caller {
+	return peercall.Caller{Self: m.Claims(), Control: m.Control}
+}
 
 // Handler serves the admin API. It trusts the admin socket, whose file permissions control access. Callers on the
 // mesh are authenticated by MeshHandler first.

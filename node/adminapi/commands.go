@@ -28,10 +28,10 @@ type Commands struct {
 	Cluster perigee.ClusterID
 }
 
-// handlePeers registers the routes for other nodes. They forward a command.Call to POST /commands, and announce the
-// command.Info of their own commands to POST /commands/history.
+// handlePeers registers the routes for other nodes. They forward a command.Call to POST /commands, and announce
+// their own commands.
 func (api *Commands) handlePeers(mux *http.ServeMux) {
-	mux.Handle("POST /commands/history", peercall.MembersOnly(api.serveCommandAnnouncement))
+	commands.Announce.Handle(mux, api.recordAnnouncement)
 	mux.Handle("POST /commands", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		peer, _ := peercall.PeerOf(r)
 		var s command.Status
@@ -39,7 +39,7 @@ func (api *Commands) handlePeers(mux *http.ServeMux) {
 		if err == nil {
 			s, err = api.answerCommandCall(r.Context(), call, request, peer)
 		}
-		commands.Reply(w, s, err)
+		peercall.Respond(w, s, err)
 	}))
 }
 
@@ -148,14 +148,12 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 	})
 }
 
-func (api *Commands) serveCommandAnnouncement(w http.ResponseWriter, r *http.Request) {
-	var c command.Info
-	err := json.NewDecoder(io.LimitReader(r.Body, command.MaxArgBytes)).Decode(&c)
+func (api *Commands) recordAnnouncement(_ context.Context, _ perigee.NodeClaims, c command.Info) (_ peercall.None, err error) {
 	for _, label := range []string{c.ID, c.Function, string(c.Node), string(c.Revision), string(c.Key)} {
 		err = errors.Join(err, perigee.CheckLabel(label))
 	}
 	if err == nil {
 		api.Changes.RecordCommand(c)
 	}
-	peercall.Done(w, err)
+	return peercall.None{}, err
 }

@@ -16,7 +16,7 @@ type ContinuousBackup struct {
 }
 
 func (api *ContinuousBackup) serveStatus(r *http.Request) (any, error) {
-	since, err := monitor.WaitingSince(r)
+	since, err := monitor.WaitingSince(r.URL.Query())
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"time"
@@ -26,14 +25,13 @@ type Schedules struct {
 	Cron     *cron.Runner
 }
 
-func (api *Schedules) handlePeers(mux *http.ServeMux) {
-	mux.Handle("GET /cron/{function}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		out := []admin.ScheduleStatus{}
-		if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
-			out = api.Cron.List(r.Context(), fn)
-		}
-		peercall.WriteJSON(w, http.StatusOK, out)
-	}))
+var schedulesMethod = peercall.Method[string, []admin.ScheduleStatus]{Route: "GET /cron/{function}", Param: "function"}
+
+func (api *Schedules) localSchedules(ctx context.Context, _ perigee.NodeClaims, function string) ([]admin.ScheduleStatus, error) {
+	if fn := api.View().Desired.Functions[function]; fn != nil {
+		return api.Cron.List(ctx, fn), nil
+	}
+	return []admin.ScheduleStatus{}, nil
 }
 
 // serveCron lists the schedules that the caller may see.
@@ -57,8 +55,7 @@ func (api *Schedules) listSchedules(ctx context.Context, fn *perigee.Function) [
 	if h, err := group.KeyNamed(fn.Name).Primary(api.View()); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
-		var list []admin.ScheduleStatus
-		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/cron/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if list, err := schedulesMethod.Send(ctx, api.Control(h.Node), fn.Name); err == nil {
 			return list
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -65,7 +64,7 @@ func (api *Routing) serveExplain(r *http.Request) (any, error) {
 	out := admin.RouteExplanation{From: q.Get("from"), Client: from.region, Away: away}
 	var at admin.RouteExplanation
 	if entry == api.ID() {
-		at, err = api.explainLocalRoute(r.Context(), q)
+		at, err = api.explainLocalRoute(r.Context(), api.Claims(), q)
 	} else {
 		at, err = api.explainRemoteRoute(r.Context(), entry, q)
 	}
@@ -89,28 +88,16 @@ func respondingGateway(v *perigee.View, region perigee.Region) (id perigee.NodeI
 	return id, away
 }
 
+// explainMethod's reply covers only the called node's routing decision and any TLS passthrough.
+var explainMethod = peercall.Method[url.Values, admin.RouteExplanation]{Route: "GET /explain"}
+
 // explainRemoteRoute requests a route explanation from the entry node.
-func (api *Routing) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
-	resp, err := peercall.Get(ctx, api.Control(id), "/explain?"+q.Encode())
+func (api *Routing) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (admin.RouteExplanation, error) {
+	out, err := explainMethod.Send(ctx, api.Control(id), q)
 	if err != nil {
 		return out, fmt.Errorf("query entry node %s: %w", id, err)
 	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&out); err != nil {
-		return out, fmt.Errorf("query entry node %s: read response: %w", id, err)
-	}
 	return out, nil
-}
-
-// serveNodeExplain handles GET /explain on the control connection. The response covers only this node's routing
-// decision and any TLS passthrough.
-func (api *Routing) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
-	out, err := api.explainLocalRoute(r.Context(), r.URL.Query())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, out)
 }
 
 // alreadyForwardedQueryParam is the query parameter that marks an already forwarded request, which must not be
@@ -119,7 +106,7 @@ const alreadyForwardedQueryParam = "passed"
 
 // explainLocalRoute explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
 // the gateway that it would pass the connection to.
-func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
+func (api *Routing) explainLocalRoute(ctx context.Context, _ perigee.NodeClaims, q url.Values) (out admin.RouteExplanation, err error) {
 	method, text := http.MethodGet, q.Get("url")
 	if first, rest, ok := strings.Cut(text, " "); ok && !strings.ContainsAny(first, "./:") {
 		method, text = first, rest

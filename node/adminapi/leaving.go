@@ -2,12 +2,11 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -18,35 +17,25 @@ func (api *Deploys) serveLeaving(r *http.Request) (any, error) {
 	if fn == nil {
 		return ids, nil
 	}
-	var mu sync.Mutex // guards ids
-	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if feature.Supports(p, feature.Base) && api.obeyedOn(ctx, p.ID, fn.Name) != fn.Head {
-			mu.Lock()
-			defer mu.Unlock()
-			ids = append(ids, p.ID)
+	members := slices.DeleteFunc(slices.Clone(api.Gossip.Members()), func(m gossip.Member) bool {
+		return peercall.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.Base)
+	})
+	for a := range obeyedMethod.CallAll(r.Context(), api.caller(), members, fn.Name, api.localObeyed) {
+		if a.Err != nil || a.Reply != fn.Head {
+			ids = append(ids, a.From.ID)
 		}
-		return nil
-	}, func(*perigee.Peer, error) {})
+	}
 	slices.Sort(ids)
-	return ids, err
+	return ids, nil
 }
 
-// obeyedOn returns the record whose hard rules hold on a node. It is zero if the node is still leaving, or does not respond.
-func (api *Deploys) obeyedOn(ctx context.Context, id perigee.NodeID, function string) (head perigee.Digest) {
-	if id == api.ID() {
-		v := api.View()
-		if fn := v.Desired.Functions[function]; fn != nil && !api.Replicator.IsLeaving(v, function) {
-			head = fn.Head
-		}
-		return head
-	}
-	b, err := peercall.Fetch(ctx, api.Control(id), "/obeyed/"+function)
-	if err != nil || json.Unmarshal(b, &head) != nil {
-		return perigee.Digest{}
-	}
-	return head
-}
+var obeyedMethod = peercall.Method[string, perigee.Digest]{Route: "GET /obeyed/{function}", Param: "function"}
 
-func (api *Deploys) serveNodeObeyed(w http.ResponseWriter, r *http.Request) {
-	peercall.WriteJSON(w, http.StatusOK, api.obeyedOn(r.Context(), api.ID(), r.PathValue("function")))
+// localObeyed returns the record whose hard rules hold on this node. It is zero if the node is still leaving.
+func (api *Deploys) localObeyed(_ context.Context, _ perigee.NodeClaims, function string) (head perigee.Digest, _ error) {
+	v := api.View()
+	if fn := v.Desired.Functions[function]; fn != nil && !api.Replicator.IsLeaving(v, function) {
+		head = fn.Head
+	}
+	return head, nil
 }

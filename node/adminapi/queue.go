@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httputil"
@@ -32,13 +31,16 @@ func (api *Queues) handlePeers(mux *http.ServeMux) {
 			api.Queue.Manage(w, r)
 		}
 	}))
-	mux.Handle("GET /queue/{function}", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		out := []admin.QueueStatus{}
-		if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
-			out = api.Queue.List(r.Context(), fn)
-		}
-		peercall.WriteJSON(w, http.StatusOK, out)
-	}))
+	queuesMethod.Handle(mux, api.localQueues)
+}
+
+var queuesMethod = peercall.Method[string, []admin.QueueStatus]{Route: "GET /queue/{function}", Param: "function"}
+
+func (api *Queues) localQueues(ctx context.Context, _ perigee.NodeClaims, function string) ([]admin.QueueStatus, error) {
+	if fn := api.View().Desired.Functions[function]; fn != nil {
+		return api.Queue.List(ctx, fn), nil
+	}
+	return []admin.QueueStatus{}, nil
 }
 
 // serveQueues lists the queues that the caller may see.
@@ -55,14 +57,14 @@ func (api *Queues) serveQueues(r *http.Request) (any, error) {
 
 // listQueues asks the primary of a function's state for its queues, because this node may not be allowed to read the
 // messages.
-func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) (list []admin.QueueStatus) {
+func (api *Queues) listQueues(ctx context.Context, fn *perigee.Function) []admin.QueueStatus {
 	if !slices.ContainsFunc(trigger.ForFunction(api.View(), fn, api.Rollouts.Of).Declared(), func(t trigger.Trigger) bool { return t.QueueName != "" }) && !api.isStatePrimaryAlive(fn.Name) {
 		return nil
 	}
 	if h, err := group.KeyNamed(fn.Name).Primary(api.View()); err == nil && h.Node != api.ID() {
 		ctx, cancel := context.WithTimeout(ctx, statePrimaryQueryTimeout)
 		defer cancel()
-		if b, err := peercall.Fetch(ctx, api.Control(h.Node), "/queue/"+fn.Name); err == nil && json.Unmarshal(b, &list) == nil {
+		if list, err := queuesMethod.Send(ctx, api.Control(h.Node), fn.Name); err == nil {
 			return list
 		}
 	}

@@ -3,7 +3,6 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"net/url"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/monitor"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -42,8 +40,7 @@ type removal struct {
 	urgent bool           // node may be compromised, so a lock that it has asked for does not count
 }
 
-func parseRemoval(r *http.Request, asker perigee.NodeID) removal {
-	q := r.URL.Query()
+func parseRemoval(q url.Values, asker perigee.NodeID) removal {
 	return removal{node: perigee.NodeID(q.Get("node")), token: q.Get("token"), asker: asker, urgent: q.Has("urgent")}
 }
 
@@ -76,13 +73,15 @@ func (l *removalLock) release(token string) {
 	}
 }
 
+// removalLockMethod calls setRemovalLock on another node.
+var removalLockMethod = peercall.Method[url.Values, perigee.NodeID]{Route: "POST /removal-lock"}
+
 // handlePeers registers the control routes through which other nodes use this node's lock and drain it.
 func (api *Removals) handlePeers(mux *http.ServeMux) {
-	mux.Handle("POST /removal-drain", peercall.MembersOnly(api.serveNodeDrain))
-	mux.Handle("POST /removal-lock", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peer, _ := peercall.PeerOf(r) // MembersOnly has checked it
-		peercall.WriteJSON(w, http.StatusOK, api.setRemovalLock(parseRemoval(r, peer.ID)))
-	}))
+	drainMethod.Handle(mux, api.drainLocally)
+	removalLockMethod.Handle(mux, func(_ context.Context, from perigee.NodeClaims, q url.Values) (perigee.NodeID, error) {
+		return api.setRemovalLock(parseRemoval(q, from.ID)), nil
+	})
 }
 
 // setRemovalLock takes or releases this node's lock.
@@ -95,7 +94,7 @@ func (api *Removals) setRemovalLock(rm removal) (busy perigee.NodeID) {
 }
 
 func (api *Removals) serveLockRemoval(r *http.Request) (any, error) {
-	rm := parseRemoval(r, api.ID())
+	rm := parseRemoval(r.URL.Query(), api.ID())
 	if rm.node == "" || rm.token == "" {
 		return nil, errors.New("the parameters node and token are required")
 	}
@@ -123,30 +122,20 @@ func (api *Removals) setRemovalLocks(ctx context.Context, rm removal, unasked bo
 	if rm.urgent {
 		query.Set("urgent", "1")
 	}
-	v, path := api.View(), "/removal-lock?"+query.Encode()
-	var mu sync.Mutex // guards lock
-	// AskAll fails only for an unknown node name, and none is given.
-	_ = peercall.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+	v := api.View()
+	ask := func(ctx context.Context, p *perigee.Peer) (perigee.NodeID, error) {
 		if p.ID == api.ID() || (unasked && p.ID == rm.node) || v.Desired.Revoked[p.ID] {
-			return nil
+			return "", nil
 		}
-		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
+		ctx, cancel := peercall.LimitIfSuspect(ctx, p)
 		defer cancel()
-		var busy perigee.NodeID
-		b, err := peercall.Post(ctx, api.Control(p.ID), path, nil)
-		if err == nil {
-			err = json.Unmarshal(b, &busy)
+		return removalLockMethod.Send(ctx, api.Control(p.ID), query)
+	}
+	for a := range peercall.AskAll(ctx, api.Gossip.Members(), ask) {
+		lock.Busy = cmp.Or(lock.Busy, a.Reply)
+		if a.Err != nil && a.From.ID != api.ID() {
+			lock.Silent = append(lock.Silent, a.From.ID)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		lock.Busy = cmp.Or(lock.Busy, busy)
-		return err
-	}, func(p *perigee.Peer, _ error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if p.ID != api.ID() {
-			lock.Silent = append(lock.Silent, p.ID)
-		}
-	})
+	}
 	return lock
 }

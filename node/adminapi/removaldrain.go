@@ -3,10 +3,12 @@ package adminapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -21,31 +23,23 @@ func readDrainOrder(r *http.Request) (order admin.DrainOrder, err error) {
 	return order, nil
 }
 
+var drainMethod = peercall.Method[admin.DrainOrder, bool]{Route: "POST /removal-drain", MaxRequest: maxDrainOrderBytes, Timeout: peercall.AskTime}
+
 // serveDrain passes an order on to its node, which the operator may be unable to reach. It reports whether that has drained.
 func (api *Removals) serveDrain(r *http.Request) (any, error) {
 	order, err := readDrainOrder(r)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), peercall.AskTime)
-	defer cancel()
-	b, _ := json.Marshal(order) // only strings and bytes
-	if b, err = peercall.Post(ctx, api.Control(order.Node), "/removal-drain", b); err != nil {
-		return nil, err
-	}
-	var drained bool
-	err = json.Unmarshal(b, &drained)
-	return drained, err
+	return drainMethod.Send(r.Context(), api.Control(order.Node), order)
 }
 
-// serveNodeDrain checks the signature, because a member alone must not be able to take another one out of service.
-func (api *Removals) serveNodeDrain(w http.ResponseWriter, r *http.Request) {
-	order, err := readDrainOrder(r)
-	if err != nil || !api.isOperatorsOrder(order) {
-		http.Error(w, "the order to drain is not signed by an operator for this process", http.StatusForbidden)
-		return
+// drainLocally checks the signature, because a member alone must not be able to take another one out of service.
+func (api *Removals) drainLocally(_ context.Context, _ perigee.NodeClaims, order admin.DrainOrder) (bool, error) {
+	if !api.isOperatorsOrder(order) {
+		return false, peercall.WithStatus(http.StatusForbidden, errors.New("the order to drain is not signed by an operator for this process"))
 	}
-	peercall.WriteJSON(w, http.StatusOK, api.Drain())
+	return api.Drain(), nil
 }
 
 func (api *Removals) isOperatorsOrder(order admin.DrainOrder) bool {

@@ -3,10 +3,6 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"io"
-	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -49,30 +45,22 @@ func (api *Routing) addResults(ctx context.Context, v *perigee.View, function st
 	}
 }
 
+var routeResultsMethod = peercall.Method[string, []placement.RouteResult]{Route: "GET /route-results", Param: "function"}
+
 // resultsOf returns nil if the node does not answer, or runs a release that measures nothing.
-func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function string) (out []placement.RouteResult) {
+func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function string) []placement.RouteResult {
 	if id == api.ID() {
 		return api.Gateway.RouteResults(function)
 	}
-	resp, err := peercall.Get(ctx, api.Control(id), "/route-results?function="+url.QueryEscape(function))
-	if err == nil {
-		defer resp.Body.Close()
-		err = json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&out)
-	}
+	out, err := routeResultsMethod.Send(ctx, api.Control(id), function)
 	if err != nil {
 		api.Log.Debug("failed to read route results", "peer", id, "err", err)
-		return nil
 	}
 	return out
 }
 
-// serveNodeResults handles GET /route-results on the control connection.
-func (api *Routing) serveNodeResults(w http.ResponseWriter, r *http.Request) {
-	var out []placement.RouteResult
-	if peer, known := peercall.PeerOf(r); known {
-		out = resultsFor(peer, api.View().Desired, r.URL.Query().Get("function"), api.Gateway.RouteResults)
-	}
-	peercall.WriteJSON(w, http.StatusOK, out)
+func (api *Routing) resultsForPeer(_ context.Context, from perigee.NodeClaims, function string) ([]placement.RouteResult, error) {
+	return resultsFor(from, api.View().Desired, function, api.Gateway.RouteResults), nil
 }
 
 // resultsFor returns the results that a peer may see. They name paths and hosts, so only members within the function's

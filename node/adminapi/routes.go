@@ -315,19 +315,19 @@ func (api *API) routes() []adminRoute {
 
 // HandlePeers registers the routes through which the handlers of other nodes reach this one.
 func (api *API) HandlePeers(mux *http.ServeMux) {
-	mux.Handle("GET /explain", peercall.MembersOnly(api.Routing.serveNodeExplain))
-	mux.Handle("GET /route-results", peercall.MembersOnly(api.Routing.serveNodeResults))
-	mux.Handle("GET /startup/{function}", peercall.MembersOnly(api.Startups.serveNodeStartup))
-	mux.Handle("GET /secret-use/{function}", peercall.MembersOnly(api.Deploys.serveNodeSecretUse))
+	explainMethod.Handle(mux, api.Routing.explainLocalRoute)
+	routeResultsMethod.Handle(mux, api.Routing.resultsForPeer)
+	startupMethod.Handle(mux, api.Startups.startupForPeer)
+	secretUseMethod.Handle(mux, api.Deploys.secretUseHere)
+	obeyedMethod.Handle(mux, api.Deploys.localObeyed)
+	usageMethod.Handle(mux, api.Usage.localUsage)
+	schedulesMethod.Handle(mux, api.Schedules.localSchedules)
 	mux.Handle("POST /secret-rules/{function}", peercall.MembersOnly(api.Deploys.serveNodeMissingRules))
-	mux.Handle("GET /obeyed/{function}", peercall.MembersOnly(api.Deploys.serveNodeObeyed))
-	mux.Handle("GET /usage", peercall.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)
 	api.Debug.handlePeers(mux)
 	api.Queues.handlePeers(mux)
 	api.Removals.handlePeers(mux)
 	api.Restores.handlePeers(mux)
-	api.Schedules.handlePeers(mux)
 }
 
 func (route adminRoute) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -79,23 +79,15 @@ func mayDecrypt(d *perigee.Desired, m *perigee.Manifest, node perigee.NodeClaims
 	return ok
 }
 
-func (api *Deploys) missingRulesOn(ctx context.Context, node perigee.NodeID, m *perigee.Manifest) (missing map[string][]string, err error) {
+func (api *Deploys) missingRulesOn(ctx context.Context, node perigee.NodeID, m *perigee.Manifest) (map[string][]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, secretReadTimeout)
 	defer cancel()
 	if node == api.ID() {
 		return api.missingRulesHere(ctx, m, api.Claims())
 	}
 
-	body, err := json.Marshal(m)
-	if err != nil {
-		return nil, err
-	}
-	answer, err := peercall.Post(ctx, api.Control(node), "/secret-rules/"+m.Name, body)
-	if err != nil {
-		return nil, err
-	}
-	err = json.Unmarshal(answer, &missing)
-	return missing, err
+	method := peercall.Method[*perigee.Manifest, map[string][]string]{Route: "POST /secret-rules/" + m.Name}
+	return method.Send(ctx, api.Control(node), m)
 }
 
 // serveNodeMissingRules answers missingRulesOn.
@@ -106,11 +98,7 @@ func (api *Deploys) serveNodeMissingRules(w http.ResponseWriter, r *http.Request
 		asker, _ := peercall.PeerOf(r) // MembersOnly has checked it
 		missing, err = api.missingRulesHere(r.Context(), m, asker)
 	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, missing)
+	peercall.Respond(w, missing, err)
 }
 
 // missingRulesHere tells a node outside the residency only which secrets lack a rule.

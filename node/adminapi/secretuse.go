@@ -3,14 +3,12 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
@@ -37,55 +35,31 @@ func (api *Deploys) serveLateReplicas(r *http.Request) (any, error) {
 		return m.State == perigee.NodeLeft || (m.State != perigee.NodeAlive && !holdsUser(m.Peer))
 	})
 
-	var mu sync.Mutex // guards late
+	query.Set("function", owner)
 	late := []admin.LateReplica{}
-	add := func(p *perigee.Peer, l admin.LateReplica) {
-		mu.Lock()
-		defer mu.Unlock()
-		l.Node = p.ID
-		late = append(late, l)
-	}
-	ask := func(ctx context.Context, p *perigee.Peer) error {
-		l, err := api.secretUseOn(ctx, p, owner, query)
+	for a := range secretUseMethod.CallAll(r.Context(), api.caller(), members, query, api.secretUseHere) {
+		l := a.Reply
+		if a.Err != nil && holdsUser(a.From) {
+			l = admin.LateReplica{Reason: "it does not respond", Pending: peercall.Askable(a.From) == nil}
+		}
 		if l.Reason != "" {
-			add(p, l)
-		}
-		return err
-	}
-	failed := func(p *perigee.Peer, _ error) {
-		if holdsUser(p) {
-			add(p, admin.LateReplica{Reason: "it does not respond", Pending: peercall.Askable(p) == nil})
+			l.Node = a.From.ID
+			late = append(late, l)
 		}
 	}
-
-	err := peercall.AskAll(r.Context(), members, "", ask, failed)
 	slices.SortFunc(late, func(a, b admin.LateReplica) int { return cmp.Compare(a.Node, b.Node) })
-	return late, err
+	return late, nil
 }
 
-func (api *Deploys) secretUseOn(ctx context.Context, p *perigee.Peer, owner string, query url.Values) (l admin.LateReplica, err error) {
-	if p.ID == api.ID() {
-		return api.secretUseHere(owner, query), nil
-	}
-
-	b, err := peercall.Fetch(ctx, api.Control(p.ID), "/secret-use/"+url.PathEscape(owner)+"?"+query.Encode())
-	if err == nil {
-		err = json.Unmarshal(b, &l)
-	}
-	return l, err
-}
-
-func (api *Deploys) serveNodeSecretUse(w http.ResponseWriter, r *http.Request) {
-	peercall.WriteJSON(w, http.StatusOK, api.secretUseHere(r.PathValue("function"), r.URL.Query()))
-}
+var secretUseMethod = peercall.Method[url.Values, admin.LateReplica]{Route: "GET /secret-use/{function}"}
 
 // secretUseHere says why this node is late. The result is zero if it is not.
-func (api *Deploys) secretUseHere(owner string, query url.Values) (l admin.LateReplica) {
-	v := api.View()
+func (api *Deploys) secretUseHere(_ context.Context, _ perigee.NodeClaims, query url.Values) (l admin.LateReplica, _ error) {
+	v, owner := api.View(), query.Get("function")
 	since, _ := strconv.ParseUint(query.Get("since"), 10, 64) // serveLateReplicas has checked it
 	for _, name := range query["name"] {
 		if s := v.Desired.Secrets[owner][name]; s == nil || s.Version < since {
-			return admin.LateReplica{Reason: "it has not received the change", Pending: true}
+			return admin.LateReplica{Reason: "it has not received the change", Pending: true}, nil
 		}
 	}
 
@@ -99,8 +73,8 @@ func (api *Deploys) secretUseHere(owner string, query url.Values) (l admin.LateR
 		case s.Failed:
 			l.Reason = fmt.Sprintf("it failed to load %s and will retry; its log has the error", function)
 		default:
-			return admin.LateReplica{Reason: "it is still loading " + function, Pending: true}
+			return admin.LateReplica{Reason: "it is still loading " + function, Pending: true}, nil
 		}
 	}
-	return l
+	return l, nil
 }

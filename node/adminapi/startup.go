@@ -3,9 +3,9 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -60,35 +60,32 @@ func (api *Startups) serveStartup(r *http.Request) (any, error) {
 	return out, nil
 }
 
+var startupMethod = peercall.Method[url.Values, admin.Startup]{Route: "GET /startup/{function}"}
+
 func (api *Startups) askAboutStartup(ctx context.Context, replica perigee.NodeID, fn *perigee.Function, measure bool) (s admin.Startup, err error) {
-	path, timeout := "/startup/"+fn.Name, startupAskTimeout
+	query, timeout := url.Values{"function": {fn.Name}}, startupAskTimeout
 	if measure {
-		path, timeout = path+"?measure=1", warmMeasureTimeout
+		query.Set("measure", "1")
+		timeout = warmMeasureTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if replica == api.ID() {
 		return api.localStartup(ctx, fn, api.Claims(), measure)
 	}
-	b, err := peercall.Fetch(ctx, api.Control(replica), path)
+	s, err = startupMethod.Send(ctx, api.Control(replica), query)
 	if err != nil {
 		return s, fmt.Errorf("ask %s about the startup of %s: %w", replica, fn.Name, err)
 	}
-	return s, json.Unmarshal(b, &s)
+	return s, nil
 }
 
-// serveNodeStartup answers askAboutStartup.
-func (api *Startups) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
-	var s admin.Startup
-	if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
-		asker, _ := peercall.PeerOf(r) // MembersOnly has checked it
-		var err error
-		if s, err = api.localStartup(r.Context(), fn, asker, r.URL.Query().Has("measure")); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
+// startupForPeer answers askAboutStartup.
+func (api *Startups) startupForPeer(ctx context.Context, from perigee.NodeClaims, q url.Values) (s admin.Startup, err error) {
+	if fn := api.View().Desired.Functions[q.Get("function")]; fn != nil {
+		s, err = api.localStartup(ctx, fn, from, q.Has("measure"))
 	}
-	peercall.WriteJSON(w, http.StatusOK, s)
+	return s, peercall.WithStatus(http.StatusServiceUnavailable, err)
 }
 
 // localStartup describes the startup on this node. The advice names the paths of requests, so it stays in the residency.

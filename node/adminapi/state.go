@@ -3,7 +3,6 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -49,14 +47,14 @@ func (api *State) serveState(r *http.Request) (any, error) {
 	}
 	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
 	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
-	var mu sync.Mutex // guards out
-	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
-		defer cancel()
-		list, err := api.listNodeBuckets(ctx, p.ID, function)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, k := range list {
+	query := url.Values{"kinds": {"all"}, "function": {function}}
+	for a := range keptMethod.CallAll(r.Context(), api.caller(), api.Gossip.Members(), query, api.localKept) {
+		if a.From.State == perigee.NodeLeft {
+			out.Missing[a.From.ID] = "the node has stopped"
+		} else if a.Err != nil {
+			out.Missing[a.From.ID] = a.Err.Error()
+		}
+		for _, k := range a.Reply {
 			switch {
 			case checkAccess(k.Function) != nil:
 			case k.Kind == "":
@@ -69,15 +67,7 @@ func (api *State) serveState(r *http.Request) (any, error) {
 				out.Objects = append(out.Objects, k)
 			}
 		}
-		return err
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		out.Missing[p.ID] = err.Error()
-		if p.State == perigee.NodeLeft {
-			out.Missing[p.ID] = "the node has stopped"
-		}
-	})
+	}
 	survey := <-surveyed
 	out.Deleted = group.Main(function).IsGone(survey.View) && checkAccess(function) == nil
 	for _, key := range survey.Groups(function) {
@@ -101,7 +91,7 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 		})
 	}
-	return out, err
+	return out, nil
 }
 
 func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
@@ -126,15 +116,11 @@ func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
 	}
 }
 
-func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []kv.Kept, err error) {
-	if id == api.ID() {
-		return api.State.KeptOfAllKinds(function)
-	}
-	b, err := peercall.Fetch(ctx, api.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
-	if err != nil {
-		return nil, err
-	}
-	return list, json.Unmarshal(b, &list)
+// keptMethod lists the stores on a node. Package kv serves it.
+var keptMethod = peercall.Method[url.Values, []kv.Kept]{Route: "GET /state/kept", ShortForSuspects: true}
+
+func (api *State) localKept(_ context.Context, _ perigee.NodeClaims, q url.Values) ([]kv.Kept, error) {
+	return api.State.KeptOfAllKinds(q.Get("function"))
 }
 
 // serveStateReplication asks only the primary, so that a deploy can poll it cheaply.

@@ -3,14 +3,9 @@ package adminapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -45,15 +40,13 @@ func (api *Usage) serveUsage(r *http.Request) (any, error) {
 		}
 	}
 	report := admin.Usage{Nodes: []admin.UsageNode{}, Rows: []usage.Row{}}
-	var mu sync.Mutex // guards report and sums
 	sums := map[usage.Key]*usage.Row{}
-	err := peercall.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		u, err := api.fetchUsage(ctx, p, function)
-		if err != nil {
-			return err
+	for a := range usageMethod.CallAll(r.Context(), api.caller(), api.Gossip.Members(), function, api.localUsage) {
+		p, u := a.From, a.Reply
+		if a.Err != nil {
+			report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Missing: a.Err.Error()})
+			continue
 		}
-		mu.Lock()
-		defer mu.Unlock()
 		report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Since: u.Since, At: u.At})
 		for i := range u.Rows {
 			row := &u.Rows[i]
@@ -72,14 +65,6 @@ func (api *Usage) serveUsage(r *http.Request) (any, error) {
 			}
 			sums[row.Key] = row
 		}
-		return nil
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Missing: err.Error()})
-	})
-	if err != nil {
-		return nil, err
 	}
 	for _, s := range sums {
 		report.Rows = append(report.Rows, *s)
@@ -93,37 +78,18 @@ func (api *Usage) serveUsage(r *http.Request) (any, error) {
 	return report, nil
 }
 
-func (api *Usage) fetchUsage(ctx context.Context, p *perigee.Peer, function string) (u nodeUsage, err error) {
-	if p.ID == api.ID() {
-		return api.localUsage(function), nil
-	}
-	resp, err := peercall.Get(ctx, api.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
-	if err != nil {
-		return u, err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&u); err != nil {
-		return u, fmt.Errorf("read response: %w", err)
-	}
-	return u, nil
-}
+// usageMethod returns a node's usage of one function, or of all if the name is empty.
+var usageMethod = peercall.Method[string, nodeUsage]{Route: "GET /usage", Param: "function"}
 
-// serveNodeUsage handles GET /usage on the control connection. It returns a nodeUsage, optionally for a single
-// function.
-func (api *Usage) serveNodeUsage(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
-	peercall.WriteJSON(w, http.StatusOK, api.localUsage(r.URL.Query().Get("function")))
-}
-
-func (api *Usage) localUsage(function string) nodeUsage {
+func (api *Usage) localUsage(_ context.Context, _ perigee.NodeClaims, function string) (nodeUsage, error) {
 	u := nodeUsage{Since: api.Counters.Began(), At: time.Now().UTC(), Rows: api.Counters.Rows()}
 	if function != "" {
 		u.Rows = slices.DeleteFunc(u.Rows, func(r usage.Row) bool { return r.Function != function })
 	}
-	return u
+	return u, nil
 }
 
-// serveHourlyUsage handles GET /v1/usage/hours?from=&to= and returns a admin.UsageReport. The parameter by_hour=true lists each
+// serveHourlyUsage handles GET /v1/usage/hours?from=&to= and returns an admin.UsageReport. The parameter by_hour=true lists each
 // hour, and function= selects one function.
 func (api *Usage) serveHourlyUsage(r *http.Request) (any, error) {
 	q, may := r.URL.Query(), api.Access.ForRequest(r)
@@ -143,12 +109,8 @@ func (api *Usage) serveHourlyUsage(r *http.Request) (any, error) {
 
 // serveBudgets handles GET /v1/budgets. It returns the admin.BudgetState of each budget that the caller may see.
 func (api *Usage) serveBudgets(r *http.Request) (any, error) {
-	states, err := api.Budgets.States(r.Context())
-	if err != nil {
-		return nil, err
-	}
 	may, seen := api.Access.ForRequest(r), []admin.BudgetState{}
-	for _, s := range states {
+	for _, s := range api.Budgets.States(r.Context()) {
 		kind, name, _ := strings.Cut(s.Budget, " ")
 		if (kind == perigee.BudgetAccount && api.Access.MayReadAccount(r, name)) || (kind == perigee.BudgetFunction && may(name) == nil) {
 			seen = append(seen, s)

@@ -32,8 +32,6 @@ type Budgets struct {
 	// Covers reports whether an account budget deployed by author may stop a function. If it is nil, every budget may.
 	Covers func(author perigee.KeyID, account, function string) bool
 
-	callerNodeID func(*http.Request) perigee.NodeID // identifies the calling node
-
 	meters atomic.Pointer[map[string]*Meter] // keyed by function name; functions without a budget have no entry
 
 	desired atomic.Pointer[perigee.Desired] // the state that meters reflects
@@ -64,19 +62,22 @@ func (id budgetID) functionOrAccount() string {
 	return subject
 }
 
+// The calls between the nodes that share budgets.
+var (
+	allowanceMethod    = peercall.Method[allowanceRequest, Ledger]{Route: "POST /budget/ask", Timeout: coordinatorTimeout}
+	ledgerMethod       = peercall.Method[ledgerRequest, Ledger]{Route: "POST /budget/known", Timeout: peerTimeout}
+	ledgerCopiesMethod = peercall.Method[peercall.None, []ledgerCopy]{Route: "GET /budget"}
+)
+
 // Control registers the routes that other nodes call.
 func (b *Budgets) Control(mux *http.ServeMux) {
-	b.callerNodeID = func(r *http.Request) perigee.NodeID {
-		p, _ := peercall.PeerOf(r)
-		return p.ID
-	}
-	b.registerRoutes(mux, peercall.MembersOnly)
+	allowanceMethod.Handle(mux, b.serveAllowance)
+	ledgerMethod.Handle(mux, b.mergeLedger)
+	ledgerCopiesMethod.Handle(mux, b.serveLedgerCopies)
 }
 
-func (b *Budgets) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler) {
-	mux.Handle("POST /budget/ask", membersOnly(b.serveAllowance))
-	mux.Handle("POST /budget/known", membersOnly(b.serveLedger))
-	mux.Handle("GET /budget", membersOnly(func(w http.ResponseWriter, _ *http.Request) { peercall.WriteJSON(w, http.StatusOK, b.ledgerCopies()) }))
+func (b *Budgets) caller() peercall.Caller {
+	return peercall.Caller{Self: perigee.NodeClaims{ID: b.Self}, Control: b.To}
 }
 
 // Run keeps this node supplied with allowances, its shares of each budget, until ctx is canceled.
@@ -145,17 +146,9 @@ func (b *Budgets) Run(ctx context.Context) error {
 	}
 }
 
-func (b *Budgets) serveLedger(w http.ResponseWriter, r *http.Request) {
-	var q ledgerRequest
-	if !readJSON(w, r, &q) {
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, b.mergeLedger(q))
-}
-
 // mergeLedger merges the spending entries that a peer sent into this node's copy of a budget's ledger, and returns the
 // entries of that copy.
-func (b *Budgets) mergeLedger(q ledgerRequest) Ledger {
+func (b *Budgets) mergeLedger(_ context.Context, _ perigee.NodeClaims, q ledgerRequest) (Ledger, error) {
 	b.mu.Lock()
 	p := b.localBudgets[q.BudgetID]
 	b.mu.Unlock()
@@ -167,7 +160,7 @@ func (b *Budgets) mergeLedger(q ledgerRequest) Ledger {
 			p.allowance.Release(time.Now())
 		}
 	}
-	return b.localLedger(q.BudgetID)
+	return b.localLedger(q.BudgetID), nil
 }
 
 // ledgerRequest requests a node's copy of a budget's ledger, and optionally sends it newer entries.

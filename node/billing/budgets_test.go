@@ -38,10 +38,9 @@ func (c *cluster) spender(id perigee.NodeID, view *perigee.View) *Budgets {
 	m := c.nodes[id]
 	b := &Budgets{
 		Self: id, Kept: m.Kept, Members: c.members, View: func() *perigee.View { return view }, To: func(to perigee.NodeID) http.RoundTripper { return c.from(id, to) }, Log: slog.New(slog.DiscardHandler),
-		callerNodeID: func(r *http.Request) perigee.NodeID { return perigee.NodeID(r.Header.Get("From")) },
 	}
 	m.serve()
-	b.registerRoutes(m.mux.Load(), func(f http.HandlerFunc) http.Handler { return f })
+	b.Control(m.mux.Load())
 	b.Refresh(time.Now())
 	return b
 }

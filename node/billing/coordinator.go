@@ -5,9 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"maps"
-	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -33,8 +31,7 @@ func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries Ledg
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var has Ledger
-	if err := postJSON(ctx, b.To(next), "/budget/known", ledgerRequest{BudgetID: id, KnownEntries: entries}, &has); err != nil {
+	if _, err := ledgerMethod.Send(ctx, b.To(next), ledgerRequest{BudgetID: id, KnownEntries: entries}); err != nil {
 		b.Log.Debug("failed to replicate a budget's spending records", "peer", next, "err", err)
 	}
 }
@@ -51,12 +48,8 @@ func budgetCoordinator(id budgetID, alive []perigee.NodeID) perigee.NodeID {
 	return slices.MaxFunc(alive, func(a, b perigee.NodeID) int { return cmp.Compare(weight(a), weight(b)) })
 }
 
-func (b *Budgets) serveAllowance(w http.ResponseWriter, r *http.Request) {
-	var q allowanceRequest
-	if !readJSON(w, r, &q) {
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, b.grantAllowance(r.Context(), b.callerNodeID(r), &q))
+func (b *Budgets) serveAllowance(ctx context.Context, from perigee.NodeClaims, q allowanceRequest) (Ledger, error) {
+	return b.grantAllowance(ctx, from.ID, &q), nil
 }
 
 // grantAllowance gives a node a share of a budget to spend. It runs on the budget's coordinator, and replicates the
@@ -116,23 +109,15 @@ func (b *Budgets) ledgerFor(id budgetID) *coordinatorLedger {
 func (b *Budgets) collectLedgers(ctx context.Context, q ledgerRequest, into Ledger, nodes []perigee.NodeID, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var mu sync.Mutex // guards into
-	var all sync.WaitGroup
-	for _, node := range nodes {
-		all.Go(func() {
-			var entries Ledger
-			if node == b.Self {
-				entries = b.mergeLedger(q)
-			} else if err := postJSON(ctx, b.To(node), "/budget/known", q, &entries); err != nil {
-				b.Log.Debug("failed to fetch a budget's spending records from a peer", "peer", node, "err", err)
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			into.Merge(entries)
-		})
+	ask := func(ctx context.Context, node perigee.NodeID) (Ledger, error) {
+		return ledgerMethod.Call(ctx, b.caller(), node, q, b.mergeLedger)
 	}
-	all.Wait()
+	for a := range peercall.Gather(ctx, nodes, len(nodes), ask) {
+		if a.Err != nil {
+			b.Log.Debug("failed to fetch a budget's spending records from a peer", "peer", a.From, "err", a.Err)
+		}
+		into.Merge(a.Reply)
+	}
 }
 
 // logThresholdWarnings logs once when 80% of a budget is spent, and once at 100%.

@@ -4,14 +4,11 @@ package billing
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
-	"sync"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -32,16 +29,19 @@ type Hours struct {
 	replicatedUntil replicationProgress
 }
 
+// The calls between the nodes that report and replicate hourly usage.
+var (
+	nodeUsageMethod    = peercall.Method[url.Values, nodeUsage]{Route: "GET /usage/hours"}
+	usageTotalsMethod  = peercall.Method[usageTotalsRequest, []usage.Span]{Route: "POST /usage/hours/sum", Timeout: peerTimeout}
+	missingHoursMethod = peercall.Method[hourFilesByNode, hourFilesByNode]{Route: "POST /usage/hours/missing", Timeout: peerTimeout}
+)
+
 // Control registers the routes that other nodes call.
 func (h *Hours) Control(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
-	h.registerRoutes(mux, peercall.MembersOnly, trackWrite)
-}
-
-func (h *Hours) registerRoutes(mux *http.ServeMux, membersOnly func(http.HandlerFunc) http.Handler, trackWrite func(http.Handler) http.Handler) {
-	mux.Handle("GET /usage/hours", membersOnly(h.serveLocalUsage))
-	mux.Handle("POST /usage/hours/sum", membersOnly(h.serveReplicatedUsageTotals))
-	mux.Handle("POST /usage/hours/missing", membersOnly(h.serveMissingHourFileList))
-	mux.Handle("POST /usage/hours/{node}/{name}", trackWrite(membersOnly(h.serveHourUpload)))
+	nodeUsageMethod.Handle(mux, h.serveLocalUsage)
+	usageTotalsMethod.Handle(mux, h.serveUsageTotals)
+	missingHoursMethod.Handle(mux, h.missingHourFiles)
+	mux.Handle("POST /usage/hours/{node}/{name}", trackWrite(peercall.MembersOnly(h.serveHourUpload)))
 }
 
 // hourFilesByNode lists the names of the usage files of completed hours, keyed by the node that recorded them.
@@ -55,58 +55,56 @@ type nodeUsage struct {
 }
 
 // Report totals the cluster's usage in [from, to). It uses replicas for nodes that are unavailable.
-func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) (*admin.UsageReport, error) {
+func (h *Hours) Report(ctx context.Context, from, to time.Time, byHour bool) *admin.UsageReport {
 	report := &admin.UsageReport{From: from, To: to, Missing: map[perigee.NodeID]string{}}
 	sums := usage.Sums{ByHour: byHour}
-	var mu sync.Mutex // guards report, sums and answered
-	answered := map[perigee.NodeID]nodeUsage{}
-	query := fmt.Sprintf("?from=%s&to=%s&by_hour=%t", from.UTC().Format(time.RFC3339), to.UTC().Format(time.RFC3339), byHour)
-	failed := func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		report.Missing[p.ID] = err.Error()
+	collect := func(p *perigee.Peer, rows []usage.Span, err error) {
+		if err != nil {
+			report.Missing[p.ID] = err.Error()
+			return
+		}
+		for i := range rows {
+			sums.Plus(&rows[i])
+		}
 	}
 
-	// The empty node ID selects all members. AskAll passes errors and members that are down to failed, and itself fails
-	// only if there are no members.
-	members := h.Members()
-	err := peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		a, err := h.fetchNodeUsage(ctx, p.ID, query, from, to, byHour)
-		if err != nil {
-			return err
+	members, answered := h.Members(), map[perigee.NodeID]nodeUsage{}
+	query := url.Values{
+		"from":    {from.UTC().Format(time.RFC3339)},
+		"to":      {to.UTC().Format(time.RFC3339)},
+		"by_hour": {strconv.FormatBool(byHour)},
+	}
+	askUsage := func(ctx context.Context, p *perigee.Peer) (nodeUsage, error) {
+		if p.ID == h.Self {
+			return h.localUsage(from, to, byHour)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		answered[p.ID] = a
-		for i := range a.Rows {
-			sums.Plus(&a.Rows[i])
+		return nodeUsageMethod.Send(ctx, h.To(p.ID), query)
+	}
+	for a := range peercall.AskAll(ctx, members, askUsage) {
+		collect(a.From, a.Reply.Rows, a.Err)
+		if a.Err == nil {
+			answered[a.From.ID] = a.Reply
 		}
-		return nil
-	}, failed)
-	if err != nil {
-		return nil, err
 	}
 
 	// The responses also show who has copies of the hours that no node has reported as its own.
 	asked := unreportedHours(answered)
-	err = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		if asked[p.ID] == nil {
-			return nil
+	sumCopies := func(ctx context.Context, p *perigee.Peer) ([]usage.Span, error) {
+		q := usageTotalsRequest{asked[p.ID], byHour}
+		switch {
+		case q.Hours == nil:
+			return nil, nil
+		case p.ID == h.Self:
+			return h.sumStoredHours(&q)
 		}
-		rows, err := h.fetchReplicatedUsageTotals(ctx, p.ID, asked[p.ID], byHour)
-		if err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		for i := range rows {
-			sums.Plus(&rows[i])
-		}
-		return nil
-	}, failed)
+		return usageTotalsMethod.Send(ctx, h.To(p.ID), q)
+	}
+	for a := range peercall.AskAll(ctx, members, sumCopies) {
+		collect(a.From, a.Reply, a.Err)
+	}
 
 	report.Rows = sums.Rows()
-	return report, err
+	return report
 }
 
 // unreportedHours finds the hours of usage that are missing from a report because the node that recorded them is down
@@ -137,18 +135,6 @@ func unreportedHours(responses map[perigee.NodeID]nodeUsage) map[perigee.NodeID]
 	return out
 }
 
-func (h *Hours) fetchNodeUsage(ctx context.Context, id perigee.NodeID, query string, from, to time.Time, byHour bool) (a nodeUsage, err error) {
-	if id == h.Self {
-		return h.localUsage(from, to, byHour)
-	}
-	resp, err := peercall.Get(ctx, h.To(id), "/usage/hours"+query)
-	if err != nil {
-		return a, err
-	}
-	defer resp.Body.Close()
-	return a, json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&a)
-}
-
 func (h *Hours) localUsage(from, to time.Time, byHour bool) (a nodeUsage, err error) {
 	sums := usage.Sums{ByHour: byHour}
 	if a.CurrentHour, err = h.Kept.Own(&sums, time.Now(), from, to); err != nil {
@@ -172,7 +158,7 @@ func (h *Hours) Serve(ctx context.Context, q url.Values) (*admin.UsageReport, er
 	if err != nil {
 		return nil, err
 	}
-	return h.Report(ctx, from, to, q.Get("by_hour") == "true")
+	return h.Report(ctx, from, to, q.Get("by_hour") == "true"), nil
 }
 
 func parsePeriod(q url.Values) (from, to time.Time, err error) {
@@ -181,35 +167,21 @@ func parsePeriod(q url.Values) (from, to time.Time, err error) {
 	return from, to, errors.Join(err1, err2)
 }
 
-func (h *Hours) serveLocalUsage(w http.ResponseWriter, r *http.Request) {
-	q := r.URL.Query()
+func (h *Hours) serveLocalUsage(_ context.Context, _ perigee.NodeClaims, q url.Values) (nodeUsage, error) {
 	from, to, err := parsePeriod(q)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		return nodeUsage{}, peercall.WithStatus(http.StatusBadRequest, err)
 	}
 	a, err := h.localUsage(from, to, q.Get("by_hour") == "true")
-	h.writeResult(w, a, err)
+	return a, h.readFailure(err)
 }
 
-func (h *Hours) writeResult(w http.ResponseWriter, v any, err error) {
+// readFailure logs an error in reading this node's files for a peer, and gives it status 500.
+func (h *Hours) readFailure(err error) error {
 	if err != nil {
 		h.Log.Warn("failed to read hourly usage", "err", err)
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
-	peercall.WriteJSON(w, http.StatusOK, v)
-}
-
-// fetchReplicatedUsageTotals asks a node that stores copies of other nodes' hourly usage for the total over the given
-// hours.
-func (h *Hours) fetchReplicatedUsageTotals(ctx context.Context, id perigee.NodeID, of hourFilesByNode, byHour bool) (rows []usage.Span, err error) {
-	question := usageTotalsRequest{of, byHour}
-	if id == h.Self {
-		return h.sumStoredHours(&question)
-	}
-	return rows, postJSON(ctx, h.To(id), "/usage/hours/sum", question, &rows)
+	return peercall.WithStatus(http.StatusInternalServerError, err)
 }
 
 type usageTotalsRequest struct {
@@ -227,35 +199,8 @@ func (h *Hours) sumStoredHours(q *usageTotalsRequest) ([]usage.Span, error) {
 	return sums.Rows(), nil
 }
 
-func (h *Hours) serveReplicatedUsageTotals(w http.ResponseWriter, r *http.Request) {
-	var q usageTotalsRequest
-	if !readJSON(w, r, &q) {
-		return
-	}
+// serveUsageTotals returns the total over the given hours, from this node's copies of other nodes' hourly usage.
+func (h *Hours) serveUsageTotals(_ context.Context, _ perigee.NodeClaims, q usageTotalsRequest) ([]usage.Span, error) {
 	rows, err := h.sumStoredHours(&q)
-	h.writeResult(w, rows, err)
-}
-
-// postJSON sends a JSON request and decodes the response into v.
-func postJSON(ctx context.Context, to http.RoundTripper, path string, request, v any) error {
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
-	defer cancel()
-	body, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	b, err := peercall.Post(ctx, to, path, body)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(b, v)
-}
-
-// readJSON decodes a JSON request. On failure it responds with status 400 and returns false.
-func readJSON(w http.ResponseWriter, r *http.Request, v any) bool {
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, peercall.MaxAnswer)).Decode(v)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	}
-	return err == nil
+	return rows, h.readFailure(err)
 }

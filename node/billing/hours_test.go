@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 	"github.com/perigee-edge/perigee/node/billing/usage"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // cluster is a set of nodes whose control connections are function calls.
@@ -63,7 +64,7 @@ func (c *cluster) start(id perigee.NodeID, now time.Time) {
 func (m *member) serve() {
 	mux := http.NewServeMux()
 	defer m.mux.Store(mux)
-	m.registerRoutes(mux, func(f http.HandlerFunc) http.Handler { return f }, func(h http.Handler) http.Handler { return h })
+	m.Control(mux, func(h http.Handler) http.Handler { return h })
 }
 
 func (c *cluster) members() (out []gossip.Member) {
@@ -87,13 +88,12 @@ func (c *cluster) to(id perigee.NodeID) http.RoundTripper { return c.from("", id
 func (c *cluster) from(self, id perigee.NodeID) http.RoundTripper {
 	return roundTrip(func(r *http.Request) (*http.Response, error) {
 		time.Sleep(c.latency)
-		r.Header.Set("From", string(self))
 		m := c.nodes[id]
 		if m == nil || m.down.Load() || id == c.silent.Load() {
 			return nil, errors.New("no answer")
 		}
 		w := httptest.NewRecorder()
-		m.mux.Load().ServeHTTP(w, r)
+		m.mux.Load().ServeHTTP(w, peercall.WithPeer(r, perigee.NodeClaims{ID: self}))
 		return w.Result(), nil
 	})
 }
@@ -134,10 +134,7 @@ func TestUsageOfDeadNodeIsKeptAndCountedOnce(t *testing.T) {
 			if m.down.Load() {
 				continue
 			}
-			report, err := m.Report(t.Context(), from, now, false)
-			if err != nil {
-				t.Fatal(err)
-			}
+			report := m.Report(t.Context(), from, now, false)
 			var sum usage.Counts
 			for i := range report.Rows {
 				sum.Plus(&report.Rows[i].Counts)

@@ -61,9 +61,9 @@ func TestAllBudgetsDeclaredForOneAccountAreEnforced(t *testing.T) {
 				if served != test.served {
 					t.Errorf("served %d requests, want %d", served, test.served)
 				}
-				states, err := nodes["fra-1"].States(t.Context())
-				if err != nil || len(states) != test.budgets {
-					t.Fatalf("States = %+v, %v; want %d budgets", states, err, test.budgets)
+				states := nodes["fra-1"].States(t.Context())
+				if len(states) != test.budgets {
+					t.Fatalf("States = %+v; want %d budgets", states, test.budgets)
 				}
 				for _, s := range states {
 					if want := float64(served) * s.Terms.Price.Requests.Float(); s.Budget != "account sales" || s.Spent < want-1e-9 || s.Spent > want+1e-9 {

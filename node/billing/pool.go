@@ -96,16 +96,9 @@ func (b *Budgets) requestAllowance(ctx context.Context, p *localBudget) error {
 	if p.fallbackAllowance == 0 {
 		p.updateFallbackAllowance(b.Self, limit, len(nodes))
 	}
-	coordinator := budgetCoordinator(p.id, nodes)
-	var entries Ledger
-	if coordinator == b.Self {
-		entries = b.grantAllowance(ctx, b.Self, &q)
-	} else {
-		ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
-		defer cancel()
-		if err := postJSON(ctx, b.To(coordinator), "/budget/ask", &q, &entries); err != nil {
-			return err
-		}
+	entries, err := allowanceMethod.Call(ctx, b.caller(), budgetCoordinator(p.id, nodes), q, b.serveAllowance)
+	if err != nil {
+		return err
 	}
 	p.mu.Lock()
 	p.ledger.Merge(entries)

@@ -134,8 +134,8 @@ func (h *Hours) replicateMissingHours(ctx context.Context, node, to perigee.Node
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	var missing hourFilesByNode
-	if err := postJSON(ctx, h.To(to), "/usage/hours/missing", hourFilesByNode{node: list}, &missing); err != nil {
+	missing, err := missingHoursMethod.Send(ctx, h.To(to), hourFilesByNode{node: list})
+	if err != nil {
 		return err
 	}
 	for _, name := range missing[node] {
@@ -157,26 +157,20 @@ func (h *Hours) sendHourFile(ctx context.Context, to, node perigee.NodeID, name 
 	return err
 }
 
-// serveMissingHourFileList receives a list of hourly usage files from a peer and responds with those that this node
-// lacks.
-func (h *Hours) serveMissingHourFileList(w http.ResponseWriter, r *http.Request) {
-	var offered hourFilesByNode
-	if !readJSON(w, r, &offered) {
-		return
-	}
+// missingHourFiles returns those of a peer's hourly usage files that this node lacks.
+func (h *Hours) missingHourFiles(_ context.Context, _ perigee.NodeClaims, offered hourFilesByNode) (hourFilesByNode, error) {
 	missing := hourFilesByNode{}
 	for node, list := range offered {
 		has, err := h.Kept.Names(node, time.Time{}, time.Time{})
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
+			return nil, peercall.WithStatus(http.StatusBadRequest, err)
 		}
 		missing[node] = slices.DeleteFunc(list, func(name string) bool {
 			_, found := slices.BinarySearch(has, name)
 			return found
 		})
 	}
-	h.writeResult(w, missing, nil)
+	return missing, nil
 }
 
 func (h *Hours) serveHourUpload(w http.ResponseWriter, r *http.Request) {

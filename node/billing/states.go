@@ -3,11 +3,8 @@ package billing
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"io"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -36,33 +33,25 @@ func (b *Budgets) ledgerCopies() []ledgerCopy {
 }
 
 // statesByID asks all nodes how much of each budget is spent.
-func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]admin.BudgetState, error) {
+func (b *Budgets) statesByID(ctx context.Context) map[budgetID]admin.BudgetState {
 	books, terms := map[budgetID]Ledger{}, map[budgetID]perigee.Budget{}
-	var mu sync.Mutex // guards books and terms
-	err := peercall.AskAll(ctx, b.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		ledgerCopies, err := b.fetchLedgerCopies(ctx, p.ID)
-		if err != nil {
-			return err
+	for a := range ledgerCopiesMethod.CallAll(ctx, b.caller(), b.Members(), peercall.None{}, b.serveLedgerCopies) {
+		if a.Err != nil {
+			b.Log.Debug("failed to fetch budget spending from a peer", "peer", a.From.ID, "err", a.Err)
 		}
-
-		mu.Lock()
-		defer mu.Unlock()
-		for _, ledgerCopy := range ledgerCopies {
+		for _, ledgerCopy := range a.Reply {
 			if books[ledgerCopy.BudgetID] == nil {
 				books[ledgerCopy.BudgetID], terms[ledgerCopy.BudgetID] = Ledger{}, ledgerCopy.Terms
 			}
 
 			// A node's own entry is newer than a copy with the same sequence number.
-			if own, ok := ledgerCopy.Entries[p.ID]; ok {
+			if own, ok := ledgerCopy.Entries[a.From.ID]; ok {
 				own.Seq++
-				ledgerCopy.Entries[p.ID] = own
+				ledgerCopy.Entries[a.From.ID] = own
 			}
 			books[ledgerCopy.BudgetID].Merge(ledgerCopy.Entries)
 		}
-		return nil
-	}, func(p *perigee.Peer, err error) {
-		b.Log.Debug("failed to fetch budget spending from a peer", "peer", p.ID, "err", err)
-	})
+	}
 
 	out := map[budgetID]admin.BudgetState{}
 	for id, book := range books {
@@ -72,35 +61,22 @@ func (b *Budgets) statesByID(ctx context.Context) (map[budgetID]admin.BudgetStat
 		}
 		out[id] = s
 	}
-	return out, err
+	return out
 }
 
-// fetchLedgerCopies returns the ledgers of any member, local or remote.
-func (b *Budgets) fetchLedgerCopies(ctx context.Context, node perigee.NodeID) ([]ledgerCopy, error) {
-	if node == b.Self {
-		return b.ledgerCopies(), nil
-	}
-
-	resp, err := peercall.Get(ctx, b.To(node), "/budget")
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
-	var copies []ledgerCopy
-	err = json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&copies)
-	return copies, err
+func (b *Budgets) serveLedgerCopies(context.Context, perigee.NodeClaims, peercall.None) ([]ledgerCopy, error) {
+	return b.ledgerCopies(), nil
 }
 
 // States asks all nodes how much of each budget is spent.
-func (b *Budgets) States(ctx context.Context) ([]admin.BudgetState, error) {
-	byID, err := b.statesByID(ctx)
+func (b *Budgets) States(ctx context.Context) []admin.BudgetState {
+	byID := b.statesByID(ctx)
 	out := slices.AppendSeq([]admin.BudgetState{}, maps.Values(byID))
 	slices.SortFunc(out, func(a, b admin.BudgetState) int {
 		return cmp.Or(cmp.Compare(a.Budget, b.Budget), cmp.Compare(a.Month, b.Month),
 			cmp.Compare(a.Terms.Amount.Float(), b.Terms.Amount.Float()), cmp.Compare(a.Terms.Then, b.Terms.Then), cmp.Compare(a.Spent, b.Spent))
 	})
-	return out, err
+	return out
 }
 
 // spentFraction is the part of a budget from which it counts as spent. Nodes refuse requests slightly before the end,
@@ -113,7 +89,7 @@ func (b *Budgets) Spent(ctx context.Context) map[string]admin.BudgetState {
 	if meters == nil || len(*meters) == 0 {
 		return nil
 	}
-	byID, _ := b.statesByID(ctx) // it fails only without members, and this node is one
+	byID := b.statesByID(ctx)
 	out := map[string]admin.BudgetState{}
 	for function, meter := range *meters {
 		for _, p := range meter.enforcedBudgets {

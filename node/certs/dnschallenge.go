@@ -3,12 +3,9 @@ package certs
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -84,19 +81,9 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 
 // checkNameServer returns nil if a name server answers with a challenge's value.
 func (s *Issuer) checkNameServer(ctx context.Context, id perigee.NodeID, domain, value string) error {
-	var values []string
-	if id == s.self() {
-		values = ingress.Challenges(s.gossip.View(), domain)
-	} else {
-		ctx, cancel := context.WithTimeout(ctx, peercall.AskTime)
-		defer cancel()
-		b, err := s.fetchFromPeer(ctx, id, "/web/dns-challenges?domain="+url.QueryEscape(domain))
-		if err != nil {
-			return err
-		}
-		if err := json.Unmarshal(b, &values); err != nil {
-			return err
-		}
+	values, err := dnsChallengesMethod.Call(ctx, s.caller(), id, domain, s.localDNSChallenges)
+	if err != nil {
+		return err
 	}
 	if !slices.Contains(values, value) {
 		return errors.New("the challenge has not arrived")
@@ -104,7 +91,7 @@ func (s *Issuer) checkNameServer(ctx context.Context, id perigee.NodeID, domain,
 	return nil
 }
 
-// serveDNSChallenges handles GET /web/dns-challenges?domain=D with the TXT values that this node's name server has.
-func (s *Issuer) serveDNSChallenges(w http.ResponseWriter, r *http.Request) {
-	peercall.WriteJSON(w, http.StatusOK, ingress.Challenges(s.gossip.View(), r.URL.Query().Get("domain")))
+// localDNSChallenges returns the TXT values that this node's name server has for a domain.
+func (s *Issuer) localDNSChallenges(_ context.Context, _ perigee.NodeClaims, domain string) ([]string, error) {
+	return ingress.Challenges(s.gossip.View(), domain), nil
 }

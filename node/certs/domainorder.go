@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -244,9 +242,8 @@ func (s *domainIssuer) recallOrdersLocked(view *perigee.View) {
 
 // isOrderedElsewhere reports whether another issuer is ordering a domain's certificate, or knows a newer one.
 func (s *domainIssuer) isOrderedElsewhere(ctx context.Context, d *perigee.Domain) bool {
-	for _, reply := range s.queryIssuers(ctx, "/web/domains/order?host="+url.QueryEscape(d.Host)) {
-		var report domainOrderReport
-		if json.Unmarshal(reply, &report) == nil && (report.Running || report.Issued > d.Issued) {
+	for _, report := range queryIssuers(ctx, s.Issuer, domainOrderMethod, d.Host) {
+		if report.Running || report.Issued > d.Issued {
 			return true
 		}
 	}

@@ -2,14 +2,12 @@ package certs
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -350,12 +348,8 @@ func (s *Issuer) CheckDomain(ctx context.Context, host string) error {
 		return nil
 	}
 
-	reply, err := peercall.Post(ctx, s.controlTransport(to), "/web/domains/check?host="+url.QueryEscape(host), nil)
+	summary, err := checkDomainMethod.Send(ctx, s.controlTransport(to), host)
 	if err != nil {
-		return err
-	}
-	var summary string
-	if err := json.Unmarshal(reply, &summary); err != nil {
 		return err
 	}
 	peercall.Await(ctx, s.gossip, issuerQueryTimeout, func() bool { return summarizeClaims(s.gossip.View(), host) == summary })
@@ -407,21 +401,20 @@ type domainOrderReport struct {
 }
 
 func (s *domainIssuer) handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
-	mux.Handle("POST /web/domains/check", trackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		host := r.URL.Query().Get("host")
-		s.checkNow(r.Context(), host)
-		peercall.WriteJSON(w, http.StatusOK, summarizeClaims(s.gossip.View(), host))
-	})))
+	check := func(ctx context.Context, _ perigee.NodeClaims, host string) (string, error) {
+		s.checkNow(ctx, host)
+		return summarizeClaims(s.gossip.View(), host), nil
+	}
+	mux.Handle(checkDomainMethod.Route, trackWrite(checkDomainMethod.Handler(check)))
 
-	mux.Handle("GET /web/domains/order", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		host := r.URL.Query().Get("host")
+	domainOrderMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, host string) (domainOrderReport, error) {
 		var report domainOrderReport
 		s.update(func() { report.Running = s.tasks[host] != nil && s.tasks[host].isOrdering })
 		if owner := s.gossip.View().Desired.Domains.Owner(host); owner != nil {
 			report.Issued = owner.Issued
 		}
-		peercall.WriteJSON(w, http.StatusOK, report)
-	}))
+		return report, nil
+	})
 }
 
 // probeChallenges returns the challenge of a host's running probe, if there is one.

@@ -30,20 +30,11 @@ import (
 // Orders use acmez (edgeproxy/acme), because certmagic needs storage with locks and the cluster's storage is eventually
 // consistent. When a node may no longer have a private key, a new certificate is ordered, since re-encrypting the old
 // key would not take it away from that node.
-//
-// Peers can call these endpoints on the control connection:
-//
-//	GET  /web/challenges?host=H  the pending challenges for a host
-//	GET  /web/dns-challenges     the dns-01 challenges that this node's name server answers
-//	GET  /web/orders             the state of this node's orders, by name
-//	POST /web/renew?name=N       renew N now, if this node is responsible for it
-//	POST /web/takeover?name=N    order N for a while, because the caller cannot reach the CA; renew=true renews it now
 type Issuer struct {
 	identity                   *identity.Node
 	epoch                      uint32 // the cluster's current epoch
 	gossip                     *gossip.Gossip
 	controlTransport           func(perigee.NodeID) http.RoundTripper
-	fetchFromPeer              func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
 	log                        *slog.Logger
 	acmeClient                 atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
 	previousClient             atomic.Pointer[acme.Client] // orders that began before the settings changed still use it
@@ -96,14 +87,11 @@ const (
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
-		identity:         cfg.Identity,
-		epoch:            cfg.Epoch,
-		gossip:           cfg.Gossip,
-		controlTransport: cfg.Control,
-		log:              cfg.Logger,
-		fetchFromPeer: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
-			return peercall.Fetch(ctx, cfg.Control(from), path)
-		},
+		identity:              cfg.Identity,
+		epoch:                 cfg.Epoch,
+		gossip:                cfg.Gossip,
+		controlTransport:      cfg.Control,
+		log:                   cfg.Logger,
 		resolve:               resolvePublicHost,
 		limitedDirectory:      letsEncryptDirectory,
 		orders:                map[string]*certOrder{},
@@ -292,25 +280,21 @@ func murmur3Finalize(v uint64) uint64 {
 }
 
 // queryIssuers queries all other issuers concurrently and returns the responses that arrive in time.
-func (s *Issuer) queryIssuers(ctx context.Context, path string) (answers [][]byte) {
+func queryIssuers[Request, Reply any](ctx context.Context, s *Issuer, m peercall.Method[Request, Reply], request Request) (replies []Reply) {
 	ctx, cancel := context.WithTimeout(ctx, issuerQueryTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards answers
-	var wg sync.WaitGroup
-	for _, id := range availableIssuers(s.gossip.View()) {
-		if id == s.self() {
-			continue
-		}
-		wg.Go(func() {
-			b, err := s.fetchFromPeer(ctx, id, path)
-			if err != nil {
-				return // best effort
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			answers = append(answers, b)
-		})
+	others := slices.DeleteFunc(slices.Clone(availableIssuers(s.gossip.View())), func(id perigee.NodeID) bool { return id == s.self() })
+	ask := func(ctx context.Context, id perigee.NodeID) (Reply, error) {
+		return m.Send(ctx, s.controlTransport(id), request)
 	}
-	wg.Wait()
-	return answers
+	for a := range peercall.Gather(ctx, others, len(others), ask) {
+		if a.Err == nil { // best effort
+			replies = append(replies, a.Reply)
+		}
+	}
+	return replies
+}
+
+func (s *Issuer) caller() peercall.Caller {
+	return peercall.Caller{Self: s.identity.Claims(), Control: s.controlTransport}
 }

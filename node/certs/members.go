@@ -22,24 +22,47 @@ import (
 // MaxImport is the maximum size of a JSON certificate import.
 const MaxImport = 64 << 10
 
+// The calls that other nodes make to an issuer.
+var (
+	// The pending challenges for a host, and the dns-01 challenges that the node's name server answers.
+	challengesMethod    = peercall.Method[string, []acme.Challenge]{Route: "GET /web/challenges", Param: "host"}
+	dnsChallengesMethod = peercall.Method[string, []string]{Route: "GET /web/dns-challenges", Param: "domain", Timeout: peercall.AskTime}
+
+	// The state of the node's orders by name, and that of its order for a customer's domain.
+	ordersMethod      = peercall.Method[peercall.None, map[string]certOrder]{Route: "GET /web/orders"}
+	domainOrderMethod = peercall.Method[string, domainOrderReport]{Route: "GET /web/domains/order", Param: "host"}
+
+	// Check the DNS records of a customer's domain now. The reply is that of summarizeClaims.
+	checkDomainMethod = peercall.Method[string, string]{Route: "POST /web/domains/check", Param: "host"}
+
+	// Renew a name now, or import a certificate, if the node is responsible for it.
+	renewMethod  = peercall.Method[string, peercall.None]{Route: "POST /web/renew", Param: "name"}
+	importMethod = peercall.Method[*admin.CertImport, peercall.None]{Route: "POST /web/import"}
+
+	// Order a name for a while, because the caller cannot reach the CA. With renew=true, renew it now.
+	takeoverMethod = peercall.Method[url.Values, peercall.None]{Route: "POST /web/takeover", Timeout: takeoverTimeout}
+)
+
 // Handle registers the issuer's endpoints for peers. trackWrite wraps the handlers that write, so that an upgrade can
 // cancel them.
 func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
 	s.domains.handle(mux, trackWrite)
-	mux.Handle("GET /web/challenges", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peercall.WriteJSON(w, http.StatusOK, s.localChallenges(r.URL.Query().Get("host")))
-	}))
-	mux.Handle("GET /web/dns-challenges", peercall.MembersOnly(s.serveDNSChallenges))
-	mux.Handle("GET /web/orders", peercall.MembersOnly(func(w http.ResponseWriter, _ *http.Request) {
-		peercall.WriteJSON(w, http.StatusOK, s.orderSnapshot())
-	}))
-	mux.Handle("POST /web/renew", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peercall.Done(w, s.renewNow(r.URL.Query().Get("name")))
-	}))
-	mux.Handle("POST /web/takeover", peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
-		peercall.Done(w, s.takeOver(r.URL.Query().Get("name"), r.URL.Query().Get("renew") == "true"))
-	}))
-	mux.Handle("POST /web/import", trackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
+	challengesMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, host string) ([]acme.Challenge, error) {
+		return s.localChallenges(host), nil
+	})
+	dnsChallengesMethod.Handle(mux, s.localDNSChallenges)
+	ordersMethod.Handle(mux, func(context.Context, perigee.NodeClaims, peercall.None) (map[string]certOrder, error) {
+		return s.orderSnapshot(), nil
+	})
+	renewMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, name string) (peercall.None, error) {
+		return peercall.None{}, s.renewNow(name)
+	})
+	takeoverMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, q url.Values) (peercall.None, error) {
+		return peercall.None{}, s.takeOver(q.Get("name"), q.Get("renew") == "true")
+	})
+
+	// Unlike Method.Handler, this limits the time for reading the body, because an upgrade waits for it.
+	mux.Handle(importMethod.Route, trackWrite(peercall.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		var in admin.CertImport
 		err := json.NewDecoder(http.MaxBytesReader(w, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime))), MaxImport)).Decode(&in)
 		if err == nil {
@@ -106,11 +129,8 @@ func (s *Issuer) ordersOfAllIssuers(ctx context.Context) (map[string]certOrder, 
 	}
 
 	merge(s.orderSnapshot())
-	for _, b := range s.queryIssuers(ctx, "/web/orders") {
-		var theirs map[string]certOrder
-		if json.Unmarshal(b, &theirs) == nil {
-			merge(theirs)
-		}
+	for _, theirs := range queryIssuers(ctx, s, ordersMethod, peercall.None{}) {
+		merge(theirs)
 	}
 	return orders, takers
 }
@@ -125,7 +145,7 @@ func (s *Issuer) Renew(ctx context.Context, name string) error {
 	if to == s.self() {
 		return s.renewNow(name)
 	}
-	return s.forwardToIssuer(ctx, to, "/web/renew?name="+url.QueryEscape(name), nil)
+	return forwardToIssuer(ctx, s, to, renewMethod, name)
 }
 
 // Import distributes an externally issued certificate through the responsible issuer.
@@ -134,21 +154,17 @@ func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
 	if to == s.self() {
 		return s.importCert(ctx, in)
 	}
-	b, err := json.Marshal(in)
-	if err != nil {
-		return err
-	}
-	return s.forwardToIssuer(ctx, to, "/web/import", b)
+	return forwardToIssuer(ctx, s, to, importMethod, in)
 }
 
 // forwardToIssuer forwards a request to the responsible issuer.
-func (s *Issuer) forwardToIssuer(ctx context.Context, to perigee.NodeID, path string, body []byte) error {
+func forwardToIssuer[Request any](ctx context.Context, s *Issuer, to perigee.NodeID, m peercall.Method[Request, peercall.None], request Request) error {
 	if to == "" {
 		return errors.New("no node with the role issuer is up: start one (`perigee node ls` shows the roles)")
 	}
 	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	_, err := peercall.Post(ctx, s.controlTransport(to), path, body)
+	_, err := m.Send(ctx, s.controlTransport(to), request)
 	return err
 }
 
@@ -157,9 +173,8 @@ func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
 	if here := s.localChallenges(host); len(here) > 0 {
 		return here
 	}
-	for _, b := range s.queryIssuers(ctx, "/web/challenges?host="+url.QueryEscape(host)) {
-		var there []acme.Challenge
-		if json.Unmarshal(b, &there) == nil && len(there) > 0 {
+	for _, there := range queryIssuers(ctx, s, challengesMethod, host) {
+		if len(there) > 0 {
 			return there
 		}
 	}

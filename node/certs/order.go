@@ -3,7 +3,6 @@ package certs
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // certOrder is the ordering state of a name that this node is responsible for.
@@ -269,10 +269,9 @@ func earliestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
 // otherIssuerIsOrdering reports whether another issuer is ordering any of the names, or has just obtained a
 // certificate that gossip has not delivered yet.
 func (s *Issuer) otherIssuerIsOrdering(ctx context.Context, names ...string) bool {
-	for _, o := range s.queryIssuers(ctx, "/web/orders") {
-		var all map[string]certOrder
+	for _, all := range queryIssuers(ctx, s, ordersMethod, peercall.None{}) {
 		pending := func(name string) bool { return all[name].Running || all[name].NewExpiry.After(s.knownExpiry(name)) }
-		if json.Unmarshal(o, &all) == nil && slices.ContainsFunc(names, pending) {
+		if slices.ContainsFunc(names, pending) {
 			return true
 		}
 	}

@@ -2,11 +2,12 @@ package certs
 
 import (
 	"bytes"
-	"context"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -135,9 +136,11 @@ func TestIssuerWaitsForCertificateThatAnotherIssuerJustObtained(t *testing.T) {
 	})
 	s.shared(known, 0, "fra-1", "wdc-1")
 	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
-	i.fetchFromPeer = func(context.Context, perigee.NodeID, string) ([]byte, error) {
-		return json.Marshal(map[string]certOrder{known: finished, unknown: finished})
+	orders, err := json.Marshal(map[string]certOrder{known: finished, unknown: finished})
+	if err != nil {
+		t.Fatal(err)
 	}
+	i.controlTransport = peersAnswering(orders)
 	member.Wait(t, time.Minute, "the issuer waits for the missing certificate", func() bool {
 		return i.otherIssuerIsOrdering(t.Context(), unknown)
 	})
@@ -155,9 +158,7 @@ func TestIssuerDoesNotOrderCertificateThatAnotherIssuerHandles(t *testing.T) {
 	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // ensures that there is an account
 	mine, other := s.hostOf(s.ID())+".shop.example", s.hostOf(rest[0].ID())+".shop.example"
 	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
-	i.fetchFromPeer = func(context.Context, perigee.NodeID, string) ([]byte, error) {
-		return fmt.Appendf(nil, `{%q: {"running": true}}`, mine), nil
-	}
+	i.controlTransport = peersAnswering(fmt.Appendf(nil, `{%q: {"running": true}}`, mine))
 	for _, name := range []string{mine, other} {
 		if err := i.orderIfDue(t.Context(), name, &certOrder{}, nil); !errors.Is(err, errWaitingForIssuer) {
 			t.Errorf("%s: %v, want that another is at it", name, err)
@@ -540,5 +541,14 @@ func TestIssuerWithSkewedClockIsExcluded(t *testing.T) {
 	v.Observed.Nodes["i-fra-1"].ClockOff = perigee.Offset(200 * time.Millisecond)
 	if got := availableIssuers(v); !slices.Equal(got, []perigee.NodeID{"i-fra-1", "i-wdc-1"}) {
 		t.Errorf("issuers: %v", got)
+	}
+}
+
+// peersAnswering returns transports to nodes that respond to every request with body.
+func peersAnswering(body []byte) func(perigee.NodeID) http.RoundTripper {
+	return func(perigee.NodeID) http.RoundTripper {
+		return member.Peer(func(*http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(body))}, nil
+		})
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // An issuer that cannot reach the CA asks the next issuer in a name's rendezvous order to take the name over. That one
@@ -81,13 +80,11 @@ func (s *Issuer) CAProblem(now time.Time) (text string, since time.Time) {
 // releases do not know the endpoint, and so decline.
 func (s *Issuer) handOver(ctx context.Context, name string, o *certOrder) {
 	s.mu.Lock()
-	path := "/web/takeover?" + url.Values{"name": {name}, "renew": {fmt.Sprint(o.renewalRequested)}}.Encode()
+	query := url.Values{"name": {name}, "renew": {fmt.Sprint(o.renewalRequested)}}
 	s.mu.Unlock()
 	var taker perigee.NodeID
 	for _, id := range issuersAfter(s.gossip.View(), name, s.self()) {
-		ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
-		_, err := peercall.Post(ctx, s.controlTransport(id), path, nil)
-		cancel()
+		_, err := takeoverMethod.Send(ctx, s.controlTransport(id), query)
 		if err == nil {
 			taker = id
 			break

@@ -77,11 +77,7 @@ func (d *Deployer) servePeerLayers(w http.ResponseWriter, r *http.Request) {
 	} else if err == nil {
 		err = d.sendLayer(r.Context(), d.self, req)
 	}
-	if err != nil {
-		peercall.Done(w, peercall.OrRestarts(r.Context(), err))
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, missing)
+	peercall.Respond(w, missing, peercall.OrRestarts(r.Context(), err))
 }
 
 // offerLayers finds the first replica that accepts a revision's layers.

@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -105,6 +104,9 @@ func (d *Deployer) sendStoredBundle(ctx context.Context, limit *timeLimit, fn *p
 	return to.node, nil
 }
 
+// placementMethod carries the record of a placement change from a node that lacks the bundle.
+var placementMethod = peercall.Method[[]byte, admin.Placed]{Route: "POST /placement", MaxRequest: record.MaxSize + 1}
+
 // forwardPlacement forwards a placement change to the nearest node that has the bundle.
 func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
 	replicas := d.replicator.Replicas(fn.Live.ID)
@@ -113,11 +115,11 @@ func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, p
 	}
 	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	answer, err := peercall.Post(ctx, d.controlTransport(replicas[0]), "/placement", pointer)
+	out, err = placementMethod.Send(ctx, d.controlTransport(replicas[0]), pointer)
 	if err != nil {
 		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", replicas[0], err)
 	}
-	return out, json.Unmarshal(answer, &out)
+	return out, nil
 }
 
 // ServePlacement handles POST /v1/placement. The body is a signed record that names the live revision and the new
@@ -130,27 +132,14 @@ func (d *Deployer) ServePlacement(r *http.Request) (any, error) {
 	return d.changePlacement(r.Context(), pointer)
 }
 
-// ServeNodePlacement handles POST /placement on the control connection: a placement change forwarded by a node that
-// lacks the bundle.
-func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
-	pointer, err := io.ReadAll(io.LimitReader(r.Body, record.MaxSize+1))
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
+// acceptPlacement applies a placement change that another node has forwarded.
+func (d *Deployer) acceptPlacement(ctx context.Context, _ perigee.NodeClaims, pointer []byte) (admin.Placed, error) {
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
-	if err == nil {
-		if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.HasRevision(live.Live) {
-			err = errors.New("this node no longer has the bundle: try again")
-		}
-	}
-	var out admin.Placed
-	if err == nil {
-		out, err = d.changePlacement(r.Context(), pointer)
-	}
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+		return admin.Placed{}, err
 	}
-	peercall.WriteJSON(w, http.StatusOK, out)
+	if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.HasRevision(live.Live) {
+		return admin.Placed{}, errors.New("this node no longer has the bundle: try again")
+	}
+	return d.changePlacement(ctx, pointer)
 }

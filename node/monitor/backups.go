@@ -2,15 +2,15 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/upload"
@@ -23,35 +23,29 @@ func (mon *Monitor) BackupStatus(ctx context.Context) admin.BackupStatus {
 	return mon.BackupStatusSince(ctx, time.Time{})
 }
 
+var backupProgressMethod = peercall.Method[url.Values, upload.Report]{Route: "GET /backup-progress"}
+
 // BackupStatusSince is BackupStatus with the reports of upload.Service.ReportSince.
 func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admin.BackupStatus {
-	var mu sync.Mutex // guards reports
 	own := mon.Backups.ReportSince(since)
 	reports := map[perigee.NodeID]upload.Report{mon.self().ID: own}
-	// The status names the functions whose nodes have not answered.
-	_ = peercall.AskAll(ctx, mon.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if len(own) == 0 || p.ID == mon.self().ID || !feature.Supports(p, feature.Base) {
-			return nil
-		}
-		ctx, cancel := LimitIfSuspect(ctx, p)
+	others := slices.DeleteFunc(slices.Clone(mon.Gossip.Members()), func(m gossip.Member) bool {
+		return len(own) == 0 || m.ID == mon.self().ID || !feature.Supports(m.Peer, feature.Base)
+	})
+	ask := func(ctx context.Context, p *perigee.Peer) (upload.Report, error) {
+		ctx, cancel := peercall.LimitIfSuspect(ctx, p)
 		defer cancel()
-		path := "/backup-progress"
+		query := url.Values{}
 		if !since.IsZero() {
-			path += fmt.Sprintf("?waited=%dms", time.Since(since).Milliseconds())
+			query.Set("waited", fmt.Sprintf("%dms", time.Since(since).Milliseconds()))
 		}
-		b, err := peercall.Fetch(ctx, mon.Control(p.ID), path)
-		if err != nil {
-			return err
+		return backupProgressMethod.Send(ctx, mon.Control(p.ID), query)
+	}
+	for a := range peercall.AskAll(ctx, others, ask) {
+		if a.Err == nil { // the status names the functions whose nodes have not answered
+			reports[a.From.ID] = a.Reply
 		}
-		var report upload.Report
-		if err := json.Unmarshal(b, &report); err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		reports[p.ID] = report
-		return nil
-	}, func(*perigee.Peer, error) {})
+	}
 	return mon.Backups.Status(reports)
 }
 
@@ -73,19 +67,17 @@ func (mon *Monitor) missingBackupHints(continuous admin.BackupStatus) []admin.Pr
 	return diagnosis.MissingBackupHints(v, continuous, slices.Collect(maps.Values(writers)))
 }
 
-// ServeBackupProgress handles GET /backup-progress from another node.
-func (mon *Monitor) ServeBackupProgress(w http.ResponseWriter, r *http.Request) {
-	since, err := WaitingSince(r)
+func (mon *Monitor) localBackupProgress(_ context.Context, _ perigee.NodeClaims, q url.Values) (upload.Report, error) {
+	since, err := WaitingSince(q)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		return nil, peercall.WithStatus(http.StatusBadRequest, err)
 	}
-	peercall.WriteJSON(w, http.StatusOK, mon.Backups.ReportSince(since))
+	return mon.Backups.ReportSince(since), nil
 }
 
 // WaitingSince returns when the sender of a request began to wait for the backup, or zero. It sends an age, because clocks differ.
-func WaitingSince(r *http.Request) (time.Time, error) {
-	text := r.URL.Query().Get("waited")
+func WaitingSince(q url.Values) (time.Time, error) {
+	text := q.Get("waited")
 	if text == "" {
 		return time.Time{}, nil
 	}

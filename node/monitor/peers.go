@@ -2,11 +2,9 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
@@ -16,39 +14,29 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
+var problemsMethod = peercall.Method[peercall.None, []admin.Problem]{Route: "GET /problems", Timeout: peerProblemsTimeout, ShortForSuspects: true}
+
+// Handle registers the routes that other nodes call.
+func (mon *Monitor) Handle(mux *http.ServeMux) {
+	problemsMethod.Handle(mux, mon.problemsFor)
+	backupProgressMethod.Handle(mux, mon.localBackupProgress)
+}
+
 // peerProblems asks the other running nodes for the problems that only they can see.
 func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
-	var mu sync.Mutex // guards byNode
 	byNode := map[perigee.NodeID][]admin.Problem{}
 	members := slices.DeleteFunc(slices.Clone(mon.Gossip.Members()), func(m gossip.Member) bool {
 		return m.ID == mon.self().ID || peercall.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.Base)
 	})
-	// AskAll fails only if there are no members to ask.
-	_ = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		ctx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
-		defer cancel()
-		ctx, cancel = LimitIfSuspect(ctx, p)
-		defer cancel()
-		b, err := peercall.Fetch(ctx, mon.Control(p.ID), "/problems")
-		if err != nil {
-			return err
+	caller := peercall.Caller{Self: mon.self(), Control: mon.Control}
+	for a := range problemsMethod.CallAll(ctx, caller, members, peercall.None{}, mon.problemsFor) {
+		switch {
+		case a.Err == nil:
+			byNode[a.From.ID] = a.Reply
+		case diagnosis.IsNodeUp(mon.Gossip.View(), a.From.ID): // it may have been declared dead in the meantime
+			byNode[a.From.ID] = []admin.Problem{diagnosis.Unresponsive(a.From, mon.self().ID)}
 		}
-		var problems []admin.Problem
-		if err := json.Unmarshal(b, &problems); err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		byNode[p.ID] = problems
-		return nil
-	}, func(p *perigee.Peer, _ error) {
-		if !diagnosis.IsNodeUp(mon.Gossip.View(), p.ID) {
-			return // it was declared dead in the meantime
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		byNode[p.ID] = []admin.Problem{diagnosis.Unresponsive(p, mon.self().ID)}
-	})
+	}
 	var out []admin.Problem
 	for _, id := range slices.Sorted(maps.Keys(byNode)) {
 		out = append(out, byNode[id]...)
@@ -56,10 +44,9 @@ func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
 	return out
 }
 
-// ServeProblems handles GET /problems from another node.
-func (mon *Monitor) ServeProblems(w http.ResponseWriter, r *http.Request) {
-	asker, _ := peercall.PeerOf(r) // only members reach this handler
-	peercall.WriteJSON(w, http.StatusOK, diagnosis.ForNode(mon.Gossip.View(), mon.localProblems(), asker))
+// problemsFor returns this node's own problems, as far as another node may see them.
+func (mon *Monitor) problemsFor(_ context.Context, from perigee.NodeClaims, _ peercall.None) ([]admin.Problem, error) {
+	return diagnosis.ForNode(mon.Gossip.View(), mon.localProblems(), from), nil
 }
 
 func (mon *Monitor) localProblems() []admin.Problem {

@@ -2,11 +2,8 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
-	"net/url"
-	"sync"
-	"time"
+	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
@@ -14,9 +11,6 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 )
-
-// suspectTimeout replaces peercall.AskTime for a node that has missed its heartbeats, so that commands stay fast after a crash.
-const suspectTimeout = time.Second
 
 // States collects the nodes' reports about their storage replicas.
 type States struct {
@@ -41,40 +35,32 @@ func (st *States) Survey(ctx context.Context, function string) *diagnosis.StateS
 	if len(s.View.Desired.Primaries)+len(s.View.Desired.DeletedGroups) == 0 { // set-aside copies outlast a deleted group
 		return s
 	}
-	var mu sync.Mutex // guards s
-	// AskAll fails only for an unknown node name, and none is given.
-	_ = peercall.AskAll(ctx, st.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == st.Self {
-			return nil
+	others := slices.DeleteFunc(slices.Clone(st.Gossip.Members()), func(m gossip.Member) bool { return m.ID == st.Self })
+	for a := range stateReportMethod.CallAll(ctx, st.caller(), others, function, st.localReport) {
+		if a.Err != nil {
+			s.Silent[a.From.ID] = true
+		} else {
+			s.Reports[a.From.ID] = a.Reply
 		}
-		ctx, cancel := LimitIfSuspect(ctx, p)
-		defer cancel()
-		report, err := st.Report(ctx, p.ID, function)
-		if err == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			s.Reports[p.ID] = report
-		}
-		return err
-	}, func(p *perigee.Peer, _ error) {
-		mu.Lock()
-		defer mu.Unlock()
-		s.Silent[p.ID] = p.ID != st.Self
-	})
+	}
 	st.recheckRivals(ctx, s, function)
 	return s
 }
 
+// stateReportMethod describes a node's part in a function's state. Package group serves it.
+var stateReportMethod = peercall.Method[string, group.Report]{Route: "GET /state/report", Param: "function", ShortForSuspects: true}
+
 // Report asks one node.
-func (st *States) Report(ctx context.Context, id perigee.NodeID, function string) (report group.Report, err error) {
-	if id == st.Self {
-		return st.LocalReport(function), nil
-	}
-	b, err := peercall.Fetch(ctx, st.Control(id), "/state/report?function="+url.QueryEscape(function))
-	if err != nil {
-		return report, err
-	}
-	return report, json.Unmarshal(b, &report)
+func (st *States) Report(ctx context.Context, id perigee.NodeID, function string) (group.Report, error) {
+	return stateReportMethod.Call(ctx, st.caller(), id, function, st.localReport)
+}
+
+func (st *States) localReport(_ context.Context, _ perigee.NodeClaims, function string) (group.Report, error) {
+	return st.LocalReport(function), nil
+}
+
+func (st *States) caller() peercall.Caller {
+	return peercall.Caller{Self: perigee.NodeClaims{ID: st.Self}, Control: st.Control}
 }
 
 // recheckRivals asks rival primaries again, because their first reports may be from before and after a handover.
@@ -92,12 +78,4 @@ func (st *States) recheckRivals(ctx context.Context, s *diagnosis.StateSurvey, f
 			s.Reports[id] = report
 		}
 	}
-}
-
-// LimitIfSuspect shortens the wait for a node that has missed its heartbeats.
-func LimitIfSuspect(ctx context.Context, p *perigee.Peer) (context.Context, context.CancelFunc) {
-	if p.State == perigee.NodeSuspect {
-		return context.WithTimeout(ctx, suspectTimeout)
-	}
-	return ctx, func() {}
 }

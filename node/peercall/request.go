@@ -1,6 +1,8 @@
-// Package peercall has helpers for requests between nodes over the mesh's control connections, for bodies with idle
-// timeouts, and for waiting on changes of the View. The endpoints are defined by the packages that use them. No
-// goroutine outlives the call that started it.
+// Package peercall makes calls between nodes over the mesh's control connections. A Method describes a call once, for both
+// sides, and Gather and AskAll ask many nodes at a time. Streams and binary replies use Get, Fetch and Post directly. The
+// package also has bodies with idle timeouts, and waits for changes of the View.
+//
+// The methods are declared by the packages that use them. No goroutine outlives the call that started it.
 package peercall
 
 import (
@@ -10,63 +12,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"sync"
-	"time"
-
-	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/gossip"
 )
 
-// Limits for requests to peers.
-const (
-	AskTime               = 3 * time.Second // timeout per node
-	MaxAnswer             = 16 << 20        // maximum response size in bytes
-	maxConcurrentRequests = 16
-)
-
-// Askable returns an error if a node is down and should not be queried.
-func Askable(p *perigee.Peer) error {
-	if p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
-		return fmt.Errorf("node is %s", p.State)
-	}
-	return nil
-}
-
-// AskAll calls ask for each member with limited concurrency, or for a single member if only is set. Members that are
-// down are reported to failed without being queried.
-func AskAll(ctx context.Context, members []gossip.Member, only perigee.NodeID, ask func(ctx context.Context, p *perigee.Peer) error, failed func(p *perigee.Peer, err error)) error {
-	tokens := make(chan struct{}, maxConcurrentRequests)
-	found := false
-	var all sync.WaitGroup
-	defer all.Wait()
-	for _, m := range members {
-		p := m.Peer
-		if only != "" && p.ID != only {
-			continue
-		}
-		found = true
-		if err := Askable(p); err != nil {
-			failed(p, err)
-			continue
-		}
-		tokens <- struct{}{}
-		all.Go(func() {
-			defer func() { <-tokens }()
-			ctx, cancel := context.WithTimeoutCause(ctx, AskTime, fmt.Errorf("no response within %v", AskTime))
-			defer cancel()
-			if err := ask(ctx, p); err != nil {
-				if ctx.Err() != nil {
-					err = context.Cause(ctx)
-				}
-				failed(p, err)
-			}
-		})
-	}
-	if !found {
-		return fmt.Errorf("there is no node %q: `perigee node ls` lists them", only)
-	}
-	return nil
-}
+// MaxAnswer is the maximum size of a response in bytes.
+const MaxAnswer = 16 << 20
 
 // Get sends a GET request to a peer. The caller must limit how much of the body it reads.
 func Get(ctx context.Context, to http.RoundTripper, path string) (*http.Response, error) {
@@ -117,7 +66,19 @@ func Post(ctx context.Context, to http.RoundTripper, path string, body []byte) (
 	case len(b) > MaxAnswer:
 		return nil, fmt.Errorf("the response to %s exceeds %d bytes", path, MaxAnswer)
 	case resp.StatusCode/100 != 2:
-		return nil, fmt.Errorf("%s: %s: %.200s", path, resp.Status, b)
+		return nil, &ResponseError{Path: path, Status: resp.Status, StatusCode: resp.StatusCode, Body: b}
 	}
 	return b, nil
+}
+
+// ResponseError is a peer's unsuccessful response to a POST request.
+type ResponseError struct {
+	Path       string
+	Status     string
+	StatusCode int
+	Body       []byte
+}
+
+func (e *ResponseError) Error() string {
+	return fmt.Sprintf("%s: %s: %.200s", e.Path, e.Status, e.Body)
 }

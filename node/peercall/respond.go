@@ -1,7 +1,9 @@
 package peercall
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -11,7 +13,19 @@ import (
 )
 
 // PeerOf returns the node that sent a request, or false if the sender is not a node.
-func PeerOf(r *http.Request) (perigee.NodeClaims, bool) { return peerlink.PeerFrom(r.Context()) }
+func PeerOf(r *http.Request) (perigee.NodeClaims, bool) {
+	if peer, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims); ok {
+		return peer, true
+	}
+	return peerlink.PeerFrom(r.Context())
+}
+
+type peerKey struct{}
+
+// WithPeer returns a copy of a request that counts as sent by a node. It is for tests whose transport is not the mesh.
+func WithPeer(r *http.Request, peer perigee.NodeClaims) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), peerKey{}, peer))
+}
 
 // MembersOnly refuses requests that do not come from a node.
 func MembersOnly(h http.HandlerFunc) http.Handler {
@@ -31,13 +45,38 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 	json.NewEncoder(w).Encode(v)
 }
 
-// Done responds with 204 if err is nil, and otherwise with 409 and the error text.
-func Done(w http.ResponseWriter, err error) {
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+// Respond writes a reply or an error in the format that Method describes.
+func Respond(w http.ResponseWriter, reply any, err error) {
+	switch {
+	case err != nil:
+		status := http.StatusConflict
+		if e, ok := errors.AsType[statusError](err); ok {
+			status = e.status
+		}
+		http.Error(w, err.Error(), status)
+	case isNone(reply):
+		w.WriteHeader(http.StatusNoContent)
+	default:
+		WriteJSON(w, http.StatusOK, reply)
 	}
-	w.WriteHeader(http.StatusNoContent)
+}
+
+// Done is Respond without a reply.
+func Done(w http.ResponseWriter, err error) { Respond(w, None{}, err) }
+
+type statusError struct {
+	error
+	status int
+}
+
+func (e statusError) Unwrap() error { return e.error }
+
+// WithStatus sets the HTTP status with which Respond sends an error. It returns nil if err is nil.
+func WithStatus(status int, err error) error {
+	if err == nil {
+		return nil
+	}
+	return statusError{err, status}
 }
 
 // ErrorText reads the error message from a peer's response body.

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
@@ -185,7 +184,10 @@ func (s *Service) announceBlock(ctx context.Context, function string) {
 	running.SetLimit(maxConcurrentProbes)
 	for id, n := range s.cfg.View().Observed.Nodes {
 		if id != s.cfg.Self && n.Routable() {
-			running.Go(func() error { return s.post(ctx, id, blockPath, peercall.AskTime, function, &struct{}{}) })
+			running.Go(func() error {
+				_, err := blockMethod.Send(ctx, s.cfg.Control(id), function)
+				return err
+			})
 		}
 	}
 	if err := running.Wait(); err != nil {

@@ -4,12 +4,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -18,11 +17,19 @@ import (
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
-// The routes on the control connection. Requests and responses are JSON.
-const (
-	exchangePath = "/routes"       // a report for each function, and an answer for each that the node may collect
-	probePath    = "/routes/probe" // a probeRequest, and the distance of each destination
-	blockPath    = "/routes/block" // the name of a function that has a new block, and nothing
+// The calls between the nodes that measure a function.
+var (
+	// A report for each function, and an answer for each that the node may collect.
+	exchangeMethod = peercall.Method[map[string]report, map[string]answer]{Route: "POST /routes", Timeout: peercall.AskTime}
+
+	// The reply has the distance of each destination.
+	probeMethod = peercall.Method[probeRequest, map[string]time.Duration]{
+		Route:   "POST /routes/probe",
+		Timeout: probeAttempts*probeTimeout + peercall.AskTime,
+	}
+
+	// The request names a function that has a new block. Callers expect an empty JSON object, so the reply is not None.
+	blockMethod = peercall.Method[string, struct{}]{Route: "POST /routes/block", Timeout: peercall.AskTime}
 )
 
 // maxFunctionsPerExchange keeps requests and responses below peercall.MaxAnswer.
@@ -49,45 +56,24 @@ type answer struct {
 
 // Handle registers the routes for other nodes.
 func (s *Service) Handle(mux *http.ServeMux) {
-	mux.Handle("POST "+exchangePath, serveJSON(s, func(_ context.Context, from perigee.NodeID, reports map[string]report) any {
-		return s.answerReports(from, reports)
-	}))
-	mux.Handle("POST "+probePath, serveJSON(s, func(ctx context.Context, from perigee.NodeID, ask probeRequest) any {
-		return s.probe(ctx, from, ask)
-	}))
-	mux.Handle("POST "+blockPath, serveJSON(s, func(_ context.Context, _ perigee.NodeID, function string) any {
+	exchangeMethod.Handle(mux, s.serveExchange)
+	probeMethod.Handle(mux, s.serveProbe)
+	blockMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, function string) (struct{}, error) {
 		s.Profile(function)
-		return struct{}{}
-	}))
+		return struct{}{}, nil
+	})
 }
 
-func serveJSON[T any](s *Service, serve func(context.Context, perigee.NodeID, T) any) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		from, ok := s.cfg.PeerOf(r)
-		if !ok {
-			http.Error(w, "only cluster nodes may make this request", http.StatusForbidden)
-			return
-		}
-		var ask T
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, peercall.MaxAnswer)).Decode(&ask); err != nil {
-			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
-			return
-		}
-		peercall.WriteJSON(w, http.StatusOK, serve(r.Context(), from.ID, ask))
-	}
+func (s *Service) serveExchange(_ context.Context, from perigee.NodeClaims, reports map[string]report) (map[string]answer, error) {
+	return s.answerReports(from.ID, reports), nil
 }
 
-func (s *Service) post(ctx context.Context, to perigee.NodeID, path string, timeout time.Duration, ask, result any) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	body, err := json.Marshal(ask)
-	if err != nil {
-		return err
-	}
-	if body, err = peercall.Post(ctx, s.cfg.Control(to), path, body); err != nil {
-		return err
-	}
-	return json.Unmarshal(body, result)
+func (s *Service) serveProbe(ctx context.Context, from perigee.NodeClaims, ask probeRequest) (map[string]time.Duration, error) {
+	return s.probe(ctx, from.ID, ask), nil
+}
+
+func (s *Service) caller() peercall.Caller {
+	return peercall.Caller{Self: perigee.NodeClaims{ID: s.cfg.Self}, Control: s.cfg.Control}
 }
 
 // takesPart reports whether a node is in service, and is allowed to measure a function.
@@ -131,21 +117,16 @@ func (s *Service) Fetch(ctx context.Context, names ...string) (map[string]*place
 			functions = append(functions, s.use(name))
 		}
 	}
-	var (
-		mu      sync.Mutex // guards failed
-		failed  error
-		running sync.WaitGroup
-	)
-	for id, group := range byCollector(v, functions) {
-		running.Go(func() {
-			if err := s.exchange(ctx, id, group); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				failed = errors.Join(failed, fmt.Errorf("read the measured round trips from node %s: %w", id, err))
-			}
-		})
+	groups := byCollector(v, functions)
+	exchange := func(ctx context.Context, id perigee.NodeID) (peercall.None, error) {
+		return peercall.None{}, s.exchange(ctx, id, groups[id])
 	}
-	running.Wait()
+	var failed error
+	for a := range peercall.Gather(ctx, slices.Collect(maps.Keys(groups)), len(groups), exchange) {
+		if a.Err != nil {
+			failed = errors.Join(failed, fmt.Errorf("read the measured round trips from node %s: %w", a.From, a.Err))
+		}
+	}
 	profiles := map[string]*placement.Profile{}
 	for _, f := range functions {
 		if p := f.current.Load().profile; p != nil {
@@ -168,10 +149,8 @@ func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*functi
 				reports[f.name] = s.takeReport(v, f)
 			}
 		}
-		var answers map[string]answer
-		if to == s.cfg.Self {
-			answers = s.answerReports(to, reports)
-		} else if err := s.post(ctx, to, exchangePath, peercall.AskTime, reports, &answers); err != nil {
+		answers, err := exchangeMethod.Call(ctx, s.caller(), to, reports, s.serveExchange)
+		if err != nil {
 			return err
 		}
 		for _, f := range functions {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
-	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
@@ -227,13 +226,11 @@ func (s *Service) runProbes(ctx context.Context, c *collector, probes map[perige
 	results := map[perigee.NodeID]map[string]time.Duration{} // guarded by c.mu
 	for id, hosts := range probes {
 		running.Go(func() error {
-			ask := probeRequest{c.function, hosts}
-			var found map[string]time.Duration
 			if v := s.cfg.View(); !mayMeasure(v, v.Desired.Functions[c.function], id) {
 				return nil
-			} else if id == s.cfg.Self {
-				found = s.probe(ctx, id, ask)
-			} else if err := s.post(ctx, id, probePath, probeAttempts*probeTimeout+peercall.AskTime, ask, &found); err != nil {
+			}
+			found, err := probeMethod.Call(ctx, s.caller(), id, probeRequest{c.function, hosts}, s.serveProbe)
+			if err != nil {
 				return err
 			}
 

@@ -49,8 +49,7 @@ type Config struct {
 	Self    perigee.NodeID
 	View    func() *perigee.View
 	Control func(perigee.NodeID) http.RoundTripper
-	PeerOf  func(*http.Request) (perigee.NodeClaims, bool) // the node that sent a request
-	RTT     func(perigee.NodeID) (time.Duration, bool)     // the measured round-trip time to a node
+	RTT     func(perigee.NodeID) (time.Duration, bool) // the measured round-trip time to a node
 
 	// Connect opens and closes a TCP connection to "host:port" under the node's outbound rules, and returns the duration
 	// of the handshake.

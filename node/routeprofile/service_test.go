@@ -19,14 +19,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
 const (
-	database        = "host:db.example.com:5432"
-	fra, wdc, syd   = perigee.NodeID("fra-1"), perigee.NodeID("wdc-1"), perigee.NodeID("syd-1")
-	headerTestsPeer = "Test-Peer"
+	database      = "host:db.example.com:5432"
+	fra, wdc, syd = perigee.NodeID("fra-1"), perigee.NodeID("wdc-1"), perigee.NodeID("syd-1")
 )
 
 var inSydney = placement.RouteClass{Host: "shop.example.com", From: "syd"}
@@ -91,10 +91,7 @@ func (w *world) addNode(id perigee.NodeID) {
 	w.services[id], w.muxes[id] = New(Config{
 		Self: id, File: filepath.Join(w.dir, string(id)), View: w.currentView, Logger: slog.New(slog.DiscardHandler),
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
-		PeerOf: func(r *http.Request) (perigee.NodeClaims, bool) {
-			return perigee.NodeClaims{ID: perigee.NodeID(r.Header.Get(headerTestsPeer))}, true
-		},
-		RTT: func(perigee.NodeID) (time.Duration, bool) { return 0, false },
+		RTT:     func(perigee.NodeID) (time.Duration, bool) { return 0, false },
 		Connect: func(ctx context.Context, address string) (time.Duration, error) {
 			if "host:"+address != database {
 				w.t.Errorf("%s connected to %s", id, address)
@@ -142,9 +139,8 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	body, _ := io.ReadAll(r.Body)
 	r.Body = io.NopCloser(bytes.NewReader(body))
-	r.Header.Set(headerTestsPeer, string(l.from))
 	response := httptest.NewRecorder()
-	l.muxes[l.to].ServeHTTP(response, r)
+	l.muxes[l.to].ServeHTTP(response, peercall.WithPeer(r, perigee.NodeClaims{ID: l.from}))
 	l.locked(func() {
 		l.received[l.to] += string(body)
 		l.received[l.from] += response.Body.String()

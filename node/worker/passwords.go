@@ -93,8 +93,6 @@ func (s *Secrets) computeDigest(ctx context.Context, owner string, e *perigee.Se
 
 // fetchDigest asks all nodes that may read the secret at once, so that a failed one does not delay a login.
 func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secret) ([]byte, error) {
-	var calls sync.WaitGroup
-	defer calls.Wait()
 	ctx, cancel := context.WithTimeout(ctx, secretPropagationTimeout+secretKeyFetchTimeout)
 	defer cancel()
 
@@ -105,28 +103,20 @@ func (s *Secrets) fetchDigest(ctx context.Context, owner string, e *perigee.Secr
 		return !mayRead || peercall.Askable(p) != nil
 	})
 
-	digests, failures := make(chan []byte, len(peers)), make(chan error, len(peers))
 	path := fmt.Sprintf("/passwords/%s/%s/%d", owner, e.Name, e.Version)
-	for _, p := range peers {
-		calls.Go(func() {
-			switch digest, err := peercall.Post(ctx, s.controlTransport(p.ID), path, nil); {
-			case err != nil:
-				failures <- fmt.Errorf("%s: %w", p.ID, err)
-			case len(digest) != manifest.PasswordDigestSize:
-				failures <- fmt.Errorf("%s: invalid digest of %d bytes", p.ID, len(digest))
-			default:
-				digests <- digest
-			}
-		})
+	ask := func(ctx context.Context, p *perigee.Peer) ([]byte, error) {
+		return peercall.Post(ctx, s.controlTransport(p.ID), path, nil)
 	}
 
 	errs := []error{errors.New("no node that may run the function provided the password's digest")}
-	for range peers {
-		select {
-		case digest := <-digests:
-			return digest, nil
-		case err := <-failures:
-			errs = append(errs, err)
+	for a := range peercall.Gather(ctx, peers, len(peers), ask) {
+		switch {
+		case a.Err != nil:
+			errs = append(errs, fmt.Errorf("%s: %w", a.From.ID, a.Err))
+		case len(a.Reply) != manifest.PasswordDigestSize:
+			errs = append(errs, fmt.Errorf("%s: invalid digest of %d bytes", a.From.ID, len(a.Reply)))
+		default:
+			return a.Reply, nil
 		}
 	}
 	return nil, errors.Join(errs...)

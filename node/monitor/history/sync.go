@@ -3,7 +3,6 @@ package history
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"strconv"
@@ -62,17 +61,16 @@ func (j *Journal) Run(ctx context.Context, peer func() http.RoundTripper) error 
 	}
 }
 
+// daysMethod calls ServeDays.
+var daysMethod = peercall.Method[string, map[int64]uint64]{Route: "GET /history/days", Param: "unless"}
+
 // copyFrom adds the entries that a peer has and this journal lacks.
 func (j *Journal) copyFrom(ctx context.Context, peer http.RoundTripper) error {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	mine, total := j.checksums()
-	b, err := peercall.Fetch(ctx, peer, "/history/days?unless="+strconv.FormatUint(total, 10))
+	theirs, err := daysMethod.Send(ctx, peer, strconv.FormatUint(total, 10))
 	if err != nil {
-		return err
-	}
-	var theirs map[int64]uint64
-	if err := json.Unmarshal(b, &theirs); err != nil {
 		return err
 	}
 	var days []string

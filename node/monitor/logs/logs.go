@@ -280,23 +280,26 @@ const maxPeerBacklogBytes = 6*maxBytesPerFunction + maxLinesPerFunction*512
 
 // mergedLogs returns a function's buffered lines in time order, followed by errors for the nodes that did not respond.
 func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []admin.LogEvent {
-	var mu sync.Mutex // guards m and rest
+	members, err := peercall.Select(l.gossip.Members(), only)
+	if err != nil {
+		return []admin.LogEvent{{Node: only, Error: err.Error()}, {CaughtUp: true}}
+	}
+
+	var mu sync.Mutex // guards m, which takes each part of a stream as it arrives
 	var m logMerger
-	var rest []admin.LogEvent
-	err := peercall.AskAll(ctx, l.gossip.Members(), only, func(ctx context.Context, p *perigee.Peer) error {
-		return l.readLogs(ctx, p, q, func(events []admin.LogEvent) error {
+	read := func(ctx context.Context, p *perigee.Peer) (peercall.None, error) {
+		return peercall.None{}, l.readLogs(ctx, p, q, func(events []admin.LogEvent) error {
 			mu.Lock()
 			defer mu.Unlock()
 			m.add(events)
 			return nil
 		})
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		rest = append(rest, admin.LogEvent{Node: p.ID, Error: err.Error()})
-	})
-	if err != nil {
-		rest = append(rest, admin.LogEvent{Node: only, Error: err.Error()})
+	}
+	var rest []admin.LogEvent
+	for a := range peercall.AskAll(ctx, members, read) {
+		if a.Err != nil {
+			rest = append(rest, admin.LogEvent{Node: a.From.ID, Error: a.Err.Error()})
+		}
 	}
 	return append(append(m.sorted(), rest...), admin.LogEvent{CaughtUp: true})
 }

@@ -2,14 +2,12 @@ package traffic
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
@@ -38,31 +36,18 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, err)
 		return
 	}
-	key := s.cfg.KeyOf(r)
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	var mu sync.Mutex // guards found and missing
+	query := url.Values{"id": {id}, "key": {string(s.cfg.KeyOf(r))}}
 	var found admin.RequestLookup
 	var missing []admin.TrafficNode
-	err = peercall.AskAll(ctx, s.cfg.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		l, err := s.lookupOnNode(ctx, p.ID, id, key)
-		if err == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			mergeLookup(&found, l)
-			if s.isWholeStory(found.Request) {
-				cancel()
-			}
+	for a := range lookupMethod.CallAll(r.Context(), s.caller(), s.cfg.Members(), query, s.serveNodeLookup) {
+		if a.Err != nil {
+			missing = append(missing, admin.TrafficNode{Node: a.From.ID, Region: a.From.Region, Missing: printable(a.Err.Error())})
+			continue
 		}
-		return err
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		missing = append(missing, admin.TrafficNode{Node: p.ID, Region: p.Region, Missing: printable(err.Error())})
-	})
-	if err != nil {
-		writeError(w, http.StatusServiceUnavailable, err)
-		return
+		mergeLookup(&found, a.Reply)
+		if s.isWholeStory(found.Request) {
+			break
+		}
 	}
 	if found.Request == nil && found.Withheld == "" {
 		sortNodes(missing)
@@ -96,17 +81,6 @@ func mergeLookup(l *admin.RequestLookup, more admin.RequestLookup) {
 	l.Events = slices.Delete(all, i, i+1)[:min(len(all)-1, maxEventsPerRequest)]
 }
 
-func (s *Service) lookupOnNode(ctx context.Context, node perigee.NodeID, id string, key perigee.KeyID) (l admin.RequestLookup, err error) {
-	if node == s.cfg.Self.ID {
-		return s.localLookup(ctx, id, key, s.cfg.Self)
-	}
-	b, err := peercall.Fetch(ctx, s.cfg.Control(node), "/requests/"+id+"?"+url.Values{"key": {string(key)}}.Encode())
-	if err == nil {
-		err = json.Unmarshal(b, &l)
-	}
-	return l, err
-}
-
 // localLookup finds a request on this node, for a client that is connected to the node relay.
 func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID, relay perigee.NodeClaims) (l admin.RequestLookup, err error) {
 	visible, err := s.scope(ctx, key)
@@ -138,13 +112,8 @@ func (s *Service) disclose(r *request, relay perigee.NodeClaims) (l admin.Reques
 	return l
 }
 
-// serveNodeLookup handles GET /requests/{id} on the control connection.
-func (s *Service) serveNodeLookup(w http.ResponseWriter, r *http.Request) {
-	peer, _ := peercall.PeerOf(r)
-	l, err := s.localLookup(r.Context(), r.PathValue("id"), perigee.KeyID(r.URL.Query().Get("key")), peer)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, l)
+var lookupMethod = peercall.Method[url.Values, admin.RequestLookup]{Route: "GET /requests/{id}"}
+
+func (s *Service) serveNodeLookup(ctx context.Context, from perigee.NodeClaims, q url.Values) (admin.RequestLookup, error) {
+	return s.localLookup(ctx, q.Get("id"), perigee.KeyID(q.Get("key")), from)
 }

@@ -170,34 +170,32 @@ func (c *clusterSum) add(other *clusterSum) {
 }
 
 func (s *Service) askNodes(ctx context.Context, q selection, members []gossip.Member, only perigee.NodeID) (*clusterSum, error) {
-	var mu sync.Mutex // guards sum, names and tooLarge
-	sum, names, tooLarge := &clusterSum{tables: newTables(len(q.Groups))}, interner{}, false
-	err := peercall.AskAll(ctx, members, only, func(ctx context.Context, p *perigee.Peer) error {
-		b, err := s.askNode(ctx, p.ID, &q)
-		if err != nil {
-			return err
+	members, err := peercall.Select(members, only)
+	if err != nil {
+		return nil, err
+	}
+
+	sum, names := &clusterSum{tables: newTables(len(q.Groups))}, interner{}
+	ask := func(ctx context.Context, p *perigee.Peer) ([]byte, error) { return s.askNode(ctx, p.ID, &q) }
+	for a := range peercall.AskAll(ctx, members, ask) {
+		p, d, err := a.From, decoder{rest: a.Reply}, a.Err
+		var since int64
+		if err == nil {
+			since = int64(d.number())
+			err = sum.tables.mergeEncoded(d.rest, q.Groups, p.NodeClaims, names)
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		d := decoder{rest: b}
-		since := int64(d.number())
-		if err := sum.tables.mergeEncoded(d.rest, q.Groups, p.NodeClaims, names); err != nil {
-			return err
+		switch {
+		case errors.Is(err, errTooManyRows):
+			return nil, errTooManyRows
+		case err != nil:
+			sum.nodes = append(sum.nodes, admin.TrafficNode{Node: p.ID, Region: p.Region, Missing: err.Error()})
+		default:
+			sum.nodes = append(sum.nodes, admin.TrafficNode{Node: p.ID, Region: p.Region, Since: minuteTime(since)})
+			sum.responded = append(sum.responded, gossip.Member{Peer: p})
 		}
-		sum.nodes = append(sum.nodes, admin.TrafficNode{Node: p.ID, Region: p.Region, Since: minuteTime(since)})
-		sum.responded = append(sum.responded, gossip.Member{Peer: p})
-		return nil
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		tooLarge = tooLarge || errors.Is(err, errTooManyRows)
-		sum.nodes = append(sum.nodes, admin.TrafficNode{Node: p.ID, Region: p.Region, Missing: err.Error()})
-	})
-	if tooLarge {
-		return nil, errTooManyRows
 	}
 	sortNodes(sum.nodes)
-	return sum, err
+	return sum, nil
 }
 
 func sortNodes(nodes []admin.TrafficNode) {

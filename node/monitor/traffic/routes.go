@@ -2,12 +2,10 @@ package traffic
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -88,44 +86,19 @@ func (s *Service) askForSymptoms(ctx context.Context, members []gossip.Member, q
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	var mu sync.Mutex // guards responded and the calls to add
-	// AskAll fails only if there are no members to ask.
-	_ = peercall.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		report, err := s.symptomsOf(ctx, p.ID, query)
-		if err != nil {
-			return err
+	for a := range symptomsMethod.CallAll(ctx, s.caller(), members, query, s.serveNodeSymptoms) {
+		if a.Err == nil && a.Reply != nil {
+			add(a.Reply)
+			responded = append(responded, gossip.Member{Peer: a.From})
 		}
-		mu.Lock()
-		defer mu.Unlock()
-		add(report)
-		responded = append(responded, gossip.Member{Peer: p})
-		return nil
-	}, func(*perigee.Peer, error) {})
+	}
 	return responded
 }
 
-func (s *Service) symptomsOf(ctx context.Context, id perigee.NodeID, query url.Values) (*symptomReport, error) {
-	if id == s.cfg.Self.ID {
-		return s.localSymptoms(ctx, query, s.cfg.Self)
-	}
-	b, err := peercall.Fetch(ctx, s.cfg.Control(id), "/symptoms?"+query.Encode())
-	if err != nil {
-		return nil, err
-	}
-	report := &symptomReport{}
-	return report, json.Unmarshal(b, report)
-}
+var symptomsMethod = peercall.Method[url.Values, *symptomReport]{Route: "GET /symptoms"}
 
-// serveNodeSymptoms handles GET /symptoms on the control connection.
-func (s *Service) serveNodeSymptoms(w http.ResponseWriter, r *http.Request) {
-	asker, _ := peercall.PeerOf(r)
-	report, err := s.localSymptoms(r.Context(), r.URL.Query(), asker)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(peercall.StallTime)) // mesh streams support deadlines
-	_ = json.NewEncoder(w).Encode(report)                                                  // the peer may have disconnected
+func (s *Service) serveNodeSymptoms(ctx context.Context, from perigee.NodeClaims, query url.Values) (*symptomReport, error) {
+	return s.localSymptoms(ctx, query, from)
 }
 
 func (s *Service) localSymptoms(ctx context.Context, query url.Values, asker perigee.NodeClaims) (*symptomReport, error) {

@@ -57,8 +57,12 @@ func New(cfg Config) *Service {
 func (s *Service) Handle(mux *http.ServeMux) {
 	mux.Handle("GET /traffic", peercall.MembersOnly(s.serveNodeTraffic))
 	mux.Handle("GET /requests", peercall.MembersOnly(s.serveNodeTail))
-	mux.Handle("GET /requests/{id}", peercall.MembersOnly(s.serveNodeLookup))
-	mux.Handle("GET /symptoms", peercall.MembersOnly(s.serveNodeSymptoms))
+	lookupMethod.Handle(mux, s.serveNodeLookup)
+	symptomsMethod.Handle(mux, s.serveNodeSymptoms)
+}
+
+func (s *Service) caller() peercall.Caller {
+	return peercall.Caller{Self: s.cfg.Self, Control: s.cfg.Control}
 }
 
 const maintenanceInterval = time.Second

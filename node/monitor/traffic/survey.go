@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -70,19 +69,19 @@ func (s *Survey) Failed(ctx context.Context, function string, n int) (requests [
 		return nil
 	}
 
-	var mu sync.Mutex // guards requests
-	// AskAll fails only if there are no members to ask.
-	_ = peercall.AskAll(ctx, s.responded, "", func(ctx context.Context, p *perigee.Peer) error {
-		return s.service.readNode(ctx, p, filter, s.key, func(events []admin.TailEvent) error {
-			mu.Lock()
-			defer mu.Unlock()
+	read := func(ctx context.Context, p *perigee.Peer) (found []*admin.Request, err error) {
+		err = s.service.readNode(ctx, p, filter, s.key, func(events []admin.TailEvent) error {
 			for _, e := range events {
 				if e.Request != nil {
-					requests = append(requests, e.Request)
+					found = append(found, e.Request)
 				}
 			}
 			return nil
 		})
-	}, func(*perigee.Peer, error) {})
+		return found, err
+	}
+	for a := range peercall.AskAll(ctx, s.responded, read) {
+		requests = append(requests, a.Reply...)
+	}
 	return requests
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/peercall"
 )
 
 // testCluster connects Services without a network.
@@ -69,7 +70,7 @@ func (c *testCluster) transport(id perigee.NodeID) http.RoundTripper {
 		case s == nil:
 			http.NotFound(w, r)
 		case r.URL.Path == "/symptoms":
-			s.serveNodeSymptoms(w, r)
+			symptomsMethod.Handler(s.serveNodeSymptoms).ServeHTTP(w, peercall.WithPeer(r, perigee.NodeClaims{}))
 		default:
 			s.serveNodeTraffic(w, r)
 		}

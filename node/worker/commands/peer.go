@@ -3,10 +3,8 @@ package commands
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
@@ -15,33 +13,23 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// CallPeer sends a call to the node that runs a command, which answers with Reply.
-func CallPeer(ctx context.Context, peer http.RoundTripper, path string, body []byte) (s command.Status, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, bytes.NewReader(body))
-	if err != nil {
-		return s, err
-	}
-	resp, err := peer.RoundTrip(r)
-	if err != nil {
-		return s, err
-	}
-	defer resp.Body.Close()
-	switch resp.StatusCode {
-	case http.StatusOK:
-		return s, json.NewDecoder(io.LimitReader(resp.Body, peercall.MaxAnswer)).Decode(&s)
-	case http.StatusConflict:
-		return s, command.Refusal(peercall.ErrorText(resp.Body))
-	}
-	return s, errors.New(peercall.ErrorText(resp.Body))
-}
+// Announce adds a command to another node's history.
+var Announce = peercall.Method[command.Info, peercall.None]{Route: "POST /commands/history", MaxRequest: command.MaxArgBytes}
 
-// Reply answers a peer's call. An error is final.
-func Reply(w http.ResponseWriter, s command.Status, err error) {
-	if err != nil {
-		peercall.Done(w, err)
-		return
+// CallPeer sends a call to the node that runs a command. An error with which that node answers is final, and is returned
+// as a command.Refusal.
+func CallPeer(ctx context.Context, peer http.RoundTripper, path string, body []byte) (command.Status, error) {
+	s, err := peercall.Method[[]byte, command.Status]{Route: "POST " + path}.Send(ctx, peer, body)
+	failure, ok := errors.AsType[*peercall.ResponseError](err)
+	if !ok {
+		return s, err
 	}
-	peercall.WriteJSON(w, http.StatusOK, s)
+
+	text := peercall.ErrorText(bytes.NewReader(failure.Body))
+	if failure.StatusCode == http.StatusConflict {
+		return s, command.Refusal(text)
+	}
+	return s, errors.New(text)
 }
 
 // MayRead returns the check for Poll of whether a function's output may pass through a node. The node must satisfy the
