@@ -115,14 +115,14 @@ type BackupService struct {
 }
 
 // BackupStatus asks all running nodes for the progress of continuous backup.
-func (c *Client) BackupStatus(ctx context.Context) (s BackupStatus, err error) {
-	return s, c.get(ctx, "/v1/backup/status", &s)
+func (c *Client) BackupStatus(ctx context.Context) (BackupStatus, error) {
+	return c.get[BackupStatus](ctx, "/v1/backup/status")
 }
 
 // CheckedBackupStatus is BackupStatus for a caller that polls until the backup IsSaved, and has done so for some time. The nodes
 // upload their changes without regard to the interval, and list the bucket once.
-func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) (s BackupStatus, err error) {
-	return s, c.get(ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()), &s)
+func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) (BackupStatus, error) {
+	return c.get[BackupStatus](ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()))
 }
 
 // EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
@@ -149,8 +149,8 @@ func (p *UserClient) ResolveBackup(ctx context.Context, d BackupDestination) (Ac
 }
 
 func (p *UserClient) enableBackup(ctx context.Context, service string, o BackupOptions, resolves int) (Ack, error) {
-	var checked BackupService
-	if err := p.post(ctx, "/v1/backup/check/"+url.PathEscape(service), nil, &checked); err != nil {
+	checked, err := p.post[BackupService](ctx, "/v1/backup/check/"+url.PathEscape(service), nil)
+	if err != nil {
 		return Ack{}, err
 	}
 	s, err := p.BackupStatus(ctx)

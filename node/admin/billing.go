@@ -31,8 +31,8 @@ func (c *Client) Hours(ctx context.Context, function string, from, to time.Time,
 		"function": {function}, "from": {from.Format(time.RFC3339)}, "to": {to.Format(time.RFC3339)},
 		"by_hour": {strconv.FormatBool(byHour)},
 	}
-	r := &UsageReport{}
-	return r, c.get(ctx, "/v1/usage/hours?"+q.Encode(), r)
+	r, err := c.get[UsageReport](ctx, "/v1/usage/hours?"+q.Encode())
+	return &r, err
 }
 
 // BudgetState is the current spending of a budget.
@@ -54,6 +54,6 @@ func (s *BudgetState) Seen(functions map[string]*perigee.Function, f func(*perig
 }
 
 // Budgets returns the spending of each budget.
-func (c *Client) Budgets(ctx context.Context) (states []BudgetState, err error) {
-	return states, c.get(ctx, "/v1/budgets", &states)
+func (c *Client) Budgets(ctx context.Context) ([]BudgetState, error) {
+	return c.get[[]BudgetState](ctx, "/v1/budgets")
 }

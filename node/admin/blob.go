@@ -56,15 +56,13 @@ func (c *Client) MoveBlobs(ctx context.Context, function, store, to string, abor
 	if abortUploads {
 		q.Set("abort-uploads", "1")
 	}
-	resp, err := c.do(ctx, http.MethodPost, "/v1/blob-move/"+url.PathEscape(function)+"/"+url.PathEscape(store)+"?"+q.Encode(), nil)
+	events, err := c.stream(ctx, http.MethodPost, "/v1/blob-move/"+url.PathEscape(function)+"/"+url.PathEscape(store)+"?"+q.Encode(), nil)
 	if err != nil {
 		return last, err
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return last, c.responseError(resp)
-	}
-	for lines := json.NewDecoder(resp.Body); !last.Done; progress(last) {
+	defer events.Close()
+
+	for lines := json.NewDecoder(events); !last.Done; progress(last) {
 		if err := lines.Decode(&last); err != nil {
 			return last, fmt.Errorf("the connection to %s ended during the move: %w; repeat the command to continue", c.name, err)
 		}

@@ -38,13 +38,13 @@ type WebCA struct {
 }
 
 // Certs lists the hosts and their web certificates.
-func (c *Client) Certs(ctx context.Context) (s []CertStatus, err error) {
-	return s, c.get(ctx, "/v1/certs", &s)
+func (c *Client) Certs(ctx context.Context) ([]CertStatus, error) {
+	return c.get[[]CertStatus](ctx, "/v1/certs")
 }
 
 // RenewCert orders a new certificate for a host or wildcard name.
 func (c *Client) RenewCert(ctx context.Context, name string) error {
-	return c.post(ctx, "/v1/certs/renew?name="+url.QueryEscape(name), nil, nil)
+	return c.notify(ctx, "/v1/certs/renew?name="+url.QueryEscape(name), nil)
 }
 
 // ImportCert distributes an externally issued certificate to the cluster.
@@ -53,10 +53,10 @@ func (c *Client) ImportCert(ctx context.Context, in CertImport) error {
 	if err != nil {
 		return err
 	}
-	return c.post(ctx, "/v1/certs/import", bytes.NewReader(b), nil)
+	return c.notify(ctx, "/v1/certs/import", bytes.NewReader(b))
 }
 
 // WebCA returns the cluster's own CA.
-func (c *Client) WebCA(ctx context.Context) (ca WebCA, err error) {
-	return ca, c.get(ctx, "/v1/certs/ca", &ca)
+func (c *Client) WebCA(ctx context.Context) (WebCA, error) {
+	return c.get[WebCA](ctx, "/v1/certs/ca")
 }

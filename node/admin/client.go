@@ -43,47 +43,48 @@ func NewSocketClient(path string) *Client {
 var ErrNotFound = errors.New("no such function")
 
 // Status returns the node's status.
-func (c *Client) Status(ctx context.Context) (s Status, err error) {
-	return s, c.get(ctx, "/v1/status", &s)
+func (c *Client) Status(ctx context.Context) (Status, error) {
+	return c.get[Status](ctx, "/v1/status")
 }
 
 // ClusterStatus is like Status, but also lists the problems that only other nodes can see. It can take a few seconds if a node
 // is unresponsive.
-func (c *Client) ClusterStatus(ctx context.Context) (s Status, err error) {
-	if err = c.get(ctx, "/v1/status?cluster=1", &s); err == nil && s.Verdict == "" {
+func (c *Client) ClusterStatus(ctx context.Context) (Status, error) {
+	s, err := c.get[Status](ctx, "/v1/status?cluster=1")
+	if err == nil && s.Verdict == "" {
 		return s, errUnsupportedRelease(s)
 	}
 	return s, err
 }
 
 // Nodes lists the members.
-func (c *Client) Nodes(ctx context.Context) (s []NodeStatus, err error) {
-	return s, c.get(ctx, "/v1/nodes", &s)
+func (c *Client) Nodes(ctx context.Context) ([]NodeStatus, error) {
+	return c.get[[]NodeStatus](ctx, "/v1/nodes")
 }
 
 // Functions lists the functions.
-func (c *Client) Functions(ctx context.Context) (s []FunctionStatus, err error) {
-	return s, c.get(ctx, "/v1/functions", &s)
+func (c *Client) Functions(ctx context.Context) ([]FunctionStatus, error) {
+	return c.get[[]FunctionStatus](ctx, "/v1/functions")
 }
 
 // Regions lists the cluster's regions.
-func (c *Client) Regions(ctx context.Context) (s []perigee.RegionInfo, err error) {
-	return s, c.get(ctx, "/v1/regions", &s)
+func (c *Client) Regions(ctx context.Context) ([]perigee.RegionInfo, error) {
+	return c.get[[]perigee.RegionInfo](ctx, "/v1/regions")
 }
 
 // Rows returns the signed status of each node, so that the caller can verify it without trusting the queried node.
-func (c *Client) Rows(ctx context.Context) (rows [][]byte, err error) {
-	return rows, c.get(ctx, "/v1/rows", &rows)
+func (c *Client) Rows(ctx context.Context) ([][]byte, error) {
+	return c.get[[][]byte](ctx, "/v1/rows")
 }
 
 // Secrets lists the secrets of a function, which need not exist yet.
-func (c *Client) Secrets(ctx context.Context, function string) (s []SecretStatus, err error) {
-	return s, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets", &s)
+func (c *Client) Secrets(ctx context.Context, function string) ([]SecretStatus, error) {
+	return c.get[[]SecretStatus](ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets")
 }
 
 // Tokens lists the tokens.
-func (c *Client) Tokens(ctx context.Context) (s []TokenStatus, err error) {
-	return s, c.get(ctx, "/v1/tokens", &s)
+func (c *Client) Tokens(ctx context.Context) ([]TokenStatus, error) {
+	return c.get[[]TokenStatus](ctx, "/v1/tokens")
 }
 
 // Replaced lists the signed records that selected a function's live revisions so far. The next deploy names them in its
@@ -107,11 +108,11 @@ func (c *Client) Function(ctx context.Context, name string) (s *FunctionStatus, 
 		}
 		return nil, Replaced{e.Heads, e.Past}, fmt.Errorf("%w: %s: `perigee ls` lists all functions", ErrNotFound, name)
 	}
-	s = new(FunctionStatus)
-	if err := c.decode(resp, s); err != nil {
+	status, err := c.decode[FunctionStatus](resp)
+	if err != nil {
 		return nil, old, err
 	}
-	return s, Replaced{s.Heads, s.Past}, nil
+	return &status, Replaced{status.Heads, status.Past}, nil
 }
 
 // Plan returns the placement that a function with this manifest would get.
@@ -120,7 +121,7 @@ func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Pla
 	if err != nil {
 		return p, err
 	}
-	if err = c.post(ctx, "/v1/plan", bytes.NewReader(b), &p); err == nil {
+	if p, err = c.post[placement.Plan](ctx, "/v1/plan", bytes.NewReader(b)); err == nil {
 		return p, nil
 	}
 
@@ -136,21 +137,17 @@ func (c *Client) Plan(ctx context.Context, m *perigee.Manifest) (p placement.Pla
 // ExplainRoute explains how a request for a URL would be routed. from is the client's location: a region, its city, an
 // IP address or node:<id>. It defaults to the queried node's region. at is the node that the client connects to, and
 // defaults to the nearest one.
-func (c *Client) ExplainRoute(ctx context.Context, address, from, at, prefer, force string) (e RouteExplanation, err error) {
+func (c *Client) ExplainRoute(ctx context.Context, address, from, at, prefer, force string) (RouteExplanation, error) {
 	q := url.Values{"url": {address}, "from": {from}, "at": {at}, "prefer": {prefer}, "force": {force}}
-	return e, c.get(ctx, "/v1/explain/route?"+q.Encode(), &e)
+	return c.get[RouteExplanation](ctx, "/v1/explain/route?"+q.Encode())
 }
 
 // WhatIf simulates a change to the cluster.
-func (c *Client) WhatIf(ctx context.Context, ask WhatIf) (o placement.Outcome, err error) {
+func (c *Client) WhatIf(ctx context.Context, ask WhatIf) (placement.Outcome, error) {
 	if ask.Manifest != nil {
 		ask.Manifest = withCurrentDefaults(ask.Manifest)
 	}
-	b, err := json.Marshal(ask)
-	if err != nil {
-		return o, err
-	}
-	return o, c.post(ctx, "/v1/what-if", bytes.NewReader(b), &o)
+	return c.postJSON[placement.Outcome](ctx, "/v1/what-if", ask)
 }
 
 // Submit sends signed records to the cluster.
@@ -159,7 +156,7 @@ func (c *Client) Submit(ctx context.Context, records ...[]byte) (a Ack, err erro
 	if err := WriteFrames(&body, records...); err != nil {
 		return a, err
 	}
-	return a, c.post(ctx, "/v1/records", &body, &a)
+	return c.post[Ack](ctx, "/v1/records", &body)
 }
 
 // ErrRestarting matches the error of a deploy that failed with CodeRestarting.
@@ -186,15 +183,13 @@ func (c *Client) deploy(ctx context.Context, path string, revision, pointer []by
 	if err := WriteFrames(&head, revision, pointer); err != nil {
 		return DeployEvent{}, err
 	}
-	resp, err := c.do(ctx, http.MethodPost, path, io.MultiReader(&head, bundle))
+	events, err := c.stream(ctx, http.MethodPost, path, io.MultiReader(&head, bundle))
 	if err != nil {
 		return DeployEvent{}, err
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return DeployEvent{}, c.responseError(resp)
-	}
-	lines := bufio.NewScanner(resp.Body)
+	defer events.Close()
+
+	lines := bufio.NewScanner(events)
 	lines.Buffer(nil, maxDeployEventBytes)
 	for lines.Scan() {
 		var e DeployEvent
@@ -229,8 +224,7 @@ var ErrDeployCutOff = errors.New("the response ended early")
 
 // uploadEngine uploads a language engine unless a node already has it. The deploy's records authorize the upload.
 func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func() ([]byte, error), progress func(DeployEvent), revision, pointer []byte) error {
-	var stored bool
-	if err := c.get(ctx, "/v1/engines/"+d.String(), &stored); err != nil || stored { // the deploy reports a failure
+	if stored, err := c.get[bool](ctx, "/v1/engines/"+d.String()); err != nil || stored { // the deploy reports a failure
 		return nil
 	}
 	b, err := engine()
@@ -246,7 +240,7 @@ func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func
 	body := io.MultiReader(&head, io.TeeReader(bytes.NewReader(b), byteCounter{&sent}))
 	event := DeployEvent{Step: StepSending, Detail: "the language engine", Total: perigee.Bytes(len(b))}
 	err = reportUpload(progress, event, sent.Load, func() error {
-		return c.post(ctx, fmt.Sprintf("/v1/engines?size=%d", len(b)), body, nil)
+		return c.notify(ctx, fmt.Sprintf("/v1/engines?size=%d", len(b)), body)
 	})
 	if err != nil {
 		return fmt.Errorf("upload the language engine: %w", err)
@@ -256,8 +250,8 @@ func (c *Client) uploadEngine(ctx context.Context, d perigee.Digest, engine func
 
 // Place changes where a function runs. pointer is a signed record that names the live revision and the new placement
 // rules.
-func (c *Client) Place(ctx context.Context, pointer []byte) (p Placed, err error) {
-	return p, c.post(ctx, "/v1/placement", bytes.NewReader(pointer), &p)
+func (c *Client) Place(ctx context.Context, pointer []byte) (Placed, error) {
+	return c.post[Placed](ctx, "/v1/placement", bytes.NewReader(pointer))
 }
 
 // InvokePath is the API path prefix for invoking functions.
@@ -279,8 +273,8 @@ func (c *Client) Invoke(ctx context.Context, name string, r *http.Request) (*htt
 }
 
 // Usage returns the cluster-wide usage of a function, or of all functions if function is "".
-func (c *Client) Usage(ctx context.Context, function string) (u Usage, err error) {
-	return u, c.get(ctx, "/v1/usage?"+url.Values{"function": {function}}.Encode(), &u)
+func (c *Client) Usage(ctx context.Context, function string) (Usage, error) {
+	return c.get[Usage](ctx, "/v1/usage?"+url.Values{"function": {function}}.Encode())
 }
 
 // MaxLogEvent is the maximum size of an encoded LogEvent. A line has up to 4 KiB, and JSON escaping can make it six
@@ -307,16 +301,14 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	if q.Follow {
 		v.Set("follow", "1")
 	}
-	resp, err := c.do(ctx, http.MethodGet, "/v1/functions/"+url.PathEscape(function)+"/logs?"+v.Encode(), nil)
+	events, err := c.stream(ctx, http.MethodGet, "/v1/functions/"+url.PathEscape(function)+"/logs?"+v.Encode(), nil)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return c.responseError(resp)
-	}
+	defer events.Close()
+
 	caughtUp := false
-	in := bufio.NewScanner(resp.Body)
+	in := bufio.NewScanner(events)
 	in.Buffer(nil, MaxLogEvent)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
@@ -339,101 +331,32 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 
 // Backup streams a backup of the cluster. Pass it to ReadBackup to verify that it is complete.
 func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
-	return c.backup(ctx, "/v1/backup")
+	return c.stream(ctx, http.MethodGet, "/v1/backup", nil)
 }
 
 // BackupAllowingStale is like Backup, but takes state whose primary is unreachable from the node's own replica.
 func (c *Client) BackupAllowingStale(ctx context.Context) (io.ReadCloser, error) {
-	return c.backup(ctx, "/v1/backup?stale=1")
+	return c.stream(ctx, http.MethodGet, "/v1/backup?stale=1", nil)
 }
 
 // PartialBackup is like Backup or BackupAllowingStale, but the file records that it need not have the functions that the node
 // may not hold.
 func (c *Client) PartialBackup(ctx context.Context, allowStale bool) (io.ReadCloser, error) {
 	if allowStale {
-		return c.backup(ctx, "/v1/backup?partial=1&stale=1")
+		return c.stream(ctx, http.MethodGet, "/v1/backup?partial=1&stale=1", nil)
 	}
-	return c.backup(ctx, "/v1/backup?partial=1")
-}
-
-func (c *Client) backup(ctx context.Context, path string) (io.ReadCloser, error) {
-	resp, err := c.do(ctx, http.MethodGet, path, nil)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode != http.StatusOK {
-		defer resp.Body.Close()
-		return nil, c.responseError(resp)
-	}
-	return resp.Body, nil
+	return c.stream(ctx, http.MethodGet, "/v1/backup?partial=1", nil)
 }
 
 // Drain asks the node to stop taking traffic; it keeps running.
 func (c *Client) Drain(ctx context.Context) error {
-	return c.post(ctx, "/v1/drain", nil, nil)
+	return c.notify(ctx, "/v1/drain", nil)
 }
 
 // Upgrade starts an in-place upgrade to a program on the node's machine and returns without waiting for the result. If
 // program is "", the file currently at the node's own path is used.
 func (c *Client) Upgrade(ctx context.Context, program string) error {
-	return c.post(ctx, "/v1/upgrade?program="+url.QueryEscape(program), nil, nil)
-}
-
-func (c *Client) get(ctx context.Context, path string, out any) error {
-	resp, err := c.do(ctx, http.MethodGet, path, nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return c.decode(resp, out)
-}
-
-func (c *Client) post(ctx context.Context, path string, body io.Reader, out any) error {
-	resp, err := c.do(ctx, http.MethodPost, path, body)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if out == nil && resp.StatusCode < 300 {
-		return nil
-	}
-	return c.decode(resp, out)
-}
-
-func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
-	r, err := http.NewRequestWithContext(ctx, method, "http://perigee"+path, body)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := c.rt.RoundTrip(r)
-	if err != nil {
-		return nil, fmt.Errorf("request to %s: %w", c.name, err)
-	}
-	return resp, nil
-}
-
-func (c *Client) decode(resp *http.Response, out any) error {
-	if resp.StatusCode != http.StatusOK {
-		return c.responseError(resp)
-	}
-	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
-		return fmt.Errorf("request to %s: read response: %w", c.name, err)
-	}
-	return nil
-}
-
-func (c *Client) responseError(resp *http.Response) error {
-	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
-	var e APIError
-	if json.Unmarshal(b, &e) == nil && e.Error != "" {
-		return errors.New(e.Error)
-	}
-
-	text := strings.TrimSpace(string(b))
-	if text == "404 page not found" { // the answer of a ServeMux that lacks the route
-		text = "the node runs an earlier release: upgrade it, or connect to another node"
-	}
-	return fmt.Errorf("request to %s: %s: %s", c.name, resp.Status, text)
+	return c.notify(ctx, "/v1/upgrade?program="+url.QueryEscape(program), nil)
 }
 
 // SetPath sets the path of u from an escaped path, preserving its exact escaping.

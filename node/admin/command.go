@@ -34,5 +34,5 @@ func (c *Client) CallCommand(ctx context.Context, function string, call command.
 	if resp.StatusCode/100 == 4 {
 		return s, command.Refusal(c.responseError(resp).Error())
 	}
-	return s, c.decode(resp, &s)
+	return c.decode[command.Status](resp)
 }

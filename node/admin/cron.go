@@ -10,8 +10,8 @@ import (
 )
 
 // Schedules lists a function's schedules and their last runs. If function is "", it covers all functions.
-func (c *Client) Schedules(ctx context.Context, function string) (list []ScheduleStatus, err error) {
-	return list, c.get(ctx, "/v1/cron?"+url.Values{"function": {function}}.Encode(), &list)
+func (c *Client) Schedules(ctx context.Context, function string) ([]ScheduleStatus, error) {
+	return c.get[[]ScheduleStatus](ctx, "/v1/cron?"+url.Values{"function": {function}}.Encode())
 }
 
 // ScheduleStatus describes a schedule and its recent runs.

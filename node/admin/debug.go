@@ -10,8 +10,8 @@ import (
 
 // DebugReport returns the profiles of any running node, after it has profiled its CPU for the given time. It requires an
 // operator key or the admin socket.
-func (c *Client) DebugReport(ctx context.Context, node perigee.NodeID, cpuTime time.Duration) (r DebugReport, err error) {
-	return r, c.get(ctx, "/v1/debug/"+url.PathEscape(string(node))+"?"+url.Values{"cpu": {cpuTime.String()}}.Encode(), &r)
+func (c *Client) DebugReport(ctx context.Context, node perigee.NodeID, cpuTime time.Duration) (DebugReport, error) {
+	return c.get[DebugReport](ctx, "/v1/debug/"+url.PathEscape(string(node))+"?"+url.Values{"cpu": {cpuTime.String()}}.Encode())
 }
 
 // DebugReport is the state of one node's process.

@@ -44,13 +44,13 @@ type DomainChange struct {
 }
 
 // Domains returns the domains of a function, or of all functions in the key's scope if function is empty.
-func (c *Client) Domains(ctx context.Context, function string) (list []Domain, err error) {
-	return list, c.get(ctx, "/v1/domains?function="+url.QueryEscape(function), &list)
+func (c *Client) Domains(ctx context.Context, function string) ([]Domain, error) {
+	return c.get[[]Domain](ctx, "/v1/domains?function="+url.QueryEscape(function))
 }
 
 // CheckDomain has a domain's DNS records checked now, and returns its state.
-func (c *Client) CheckDomain(ctx context.Context, function, host string) (d Domain, err error) {
-	return d, c.post(ctx, "/v1/functions/"+url.PathEscape(function)+"/domains/check?host="+url.QueryEscape(host), nil, &d)
+func (c *Client) CheckDomain(ctx context.Context, function, host string) (Domain, error) {
+	return c.post[Domain](ctx, "/v1/functions/"+url.PathEscape(function)+"/domains/check?host="+url.QueryEscape(host), nil)
 }
 
 // AddDomains attaches hosts to a function. They must be in lower case and in ASCII. A host that is refused does not affect
@@ -89,8 +89,8 @@ func (p *UserClient) changeDomains(ctx context.Context, change record.Domain, ho
 			}
 		}
 
-		var more []DomainChange
-		if err := p.post(ctx, "/v1/domains", &body, &more); err != nil {
+		more, err := p.post[[]DomainChange](ctx, "/v1/domains", &body)
+		if err != nil {
 			return results, err
 		}
 		results = append(results, more...)

@@ -202,12 +202,12 @@ type History struct {
 
 // History lists who changed what. An operator key sees all changes. A deploy key sees the changes to the functions in
 // its scope. The queried node answers from its own disk, so the call is cheap enough to poll.
-func (c *Client) History(ctx context.Context, q HistoryQuery) (h History, err error) {
+func (c *Client) History(ctx context.Context, q HistoryQuery) (History, error) {
 	v := url.Values{"function": {q.Function}, "key": {q.Key}, "limit": {strconv.Itoa(q.Limit)}}
 	for name, t := range map[string]time.Time{"since": q.Since, "until": q.Until} {
 		if !t.IsZero() {
 			v.Set(name, t.Format(time.RFC3339Nano))
 		}
 	}
-	return h, c.get(ctx, "/v1/history?"+v.Encode(), &h)
+	return c.get[History](ctx, "/v1/history?"+v.Encode())
 }

@@ -44,8 +44,7 @@ func (c *Client) uploadLayers(ctx context.Context, m *perigee.Manifest, opt Depl
 func (u *layerUpload) run(ctx context.Context, retryTime time.Duration) error {
 	leastLeft, fruitless, lastContact := map[perigee.NodeID]perigee.Bytes{}, 0, time.Now()
 	for first := true; ; first = false {
-		var missing MissingLayers
-		err := u.client.post(ctx, "/v1/layers", bytes.NewReader(u.records.Bytes()), &missing)
+		missing, err := u.client.post[MissingLayers](ctx, "/v1/layers", bytes.NewReader(u.records.Bytes()))
 		if err != nil && first {
 			return err // the deploy is refused
 		}
@@ -111,7 +110,7 @@ func (u *layerUpload) send(ctx context.Context, l perigee.Layer, missing Missing
 		return err
 	}
 	body := io.MultiReader(bytes.NewReader(u.records.Bytes()), io.TeeReader(stream, byteCounter{sent}))
-	return u.client.post(ctx, "/v1/layers/"+l.Digest.String()+"?node="+url.QueryEscape(string(missing.Node)), body, nil)
+	return u.client.notify(ctx, "/v1/layers/"+l.Digest.String()+"?node="+url.QueryEscape(string(missing.Node)), body)
 }
 
 type byteCounter struct{ total *atomic.Int64 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net/http"
 	"net/url"
 )
 
@@ -18,13 +17,5 @@ func (c *Client) Objects(ctx context.Context, method string, segments []string, 
 		}
 		path += "/" + url.PathEscape(segment)
 	}
-	resp, err := c.do(ctx, method, path+"?"+query.Encode(), body)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
-	}
-	defer resp.Body.Close()
-	return nil, c.responseError(resp)
+	return c.stream(ctx, method, path+"?"+query.Encode(), body)
 }

@@ -51,8 +51,7 @@ func (p *UserClient) SetPlacement(ctx context.Context, name string, policy *peri
 // Leaving lists the running nodes that have not confirmed that a function's hard rules hold there. They have not received
 // the rules yet, or are finishing requests or handing over state.
 func (c *Client) Leaving(ctx context.Context, name string) (ids []perigee.NodeID, err error) {
-	err = c.get(ctx, "/v1/functions/"+url.PathEscape(name)+"/leaving", &ids)
-	return ids, err
+	return c.get[[]perigee.NodeID](ctx, "/v1/functions/"+url.PathEscape(name)+"/leaving")
 }
 
 // withEarlierNear returns m with near = "client" if it has no near key and the live revision has that value. Earlier

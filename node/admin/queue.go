@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -16,31 +15,20 @@ func queuePath(function, queueName string, q url.Values) string {
 }
 
 // Queues lists the queues of a function, or of all functions if function is "".
-func (c *Client) Queues(ctx context.Context, function string) (list []QueueStatus, err error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/queue?"+url.Values{"function": {function}}.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	return list, c.decode(resp, &list)
+func (c *Client) Queues(ctx context.Context, function string) ([]QueueStatus, error) {
+	return c.get[[]QueueStatus](ctx, "/v1/queue?"+url.Values{"function": {function}}.Encode())
 }
 
 // PeekQueue returns the oldest messages in a queue. queueName comes from perigee.Trigger.Line, or is its
 // dead-letter queue from queueformat.Dead.
-func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) (list []QueuedMessage, err error) {
-	resp, err := c.do(ctx, http.MethodGet, queuePath(function, queueName, url.Values{"limit": {strconv.Itoa(limit)}}), nil)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	return list, c.decode(resp, &list)
+func (c *Client) PeekQueue(ctx context.Context, function, queueName string, limit int) ([]QueuedMessage, error) {
+	return c.get[[]QueuedMessage](ctx, queuePath(function, queueName, url.Values{"limit": {strconv.Itoa(limit)}}))
 }
 
 // ChangeQueue requeues dead-lettered messages (action = "retry") or deletes messages (action = "purge") and returns
 // their number. If ids is empty, it applies to all messages.
 func (c *Client) ChangeQueue(ctx context.Context, action, function, queueName string, ids []string) (int, error) {
-	var out QueueChange
-	err := c.post(ctx, queuePath(function, queueName, url.Values{"do": {action}, "id": ids}), nil, &out)
+	out, err := c.post[QueueChange](ctx, queuePath(function, queueName, url.Values{"do": {action}, "id": ids}), nil)
 	return out.Messages, err
 }
 

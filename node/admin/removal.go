@@ -1,10 +1,8 @@
 package admin
 
 import (
-	"bytes"
 	"context"
 	"crypto/ed25519"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -40,8 +38,8 @@ func (c *Client) LockRemovalUrgently(ctx context.Context, id perigee.NodeID, tok
 	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}, "unasked": {"1"}, "urgent": {"1"}})
 }
 
-func (c *Client) lockRemoval(ctx context.Context, query url.Values) (lock RemovalLock, err error) {
-	return lock, c.post(ctx, "/v1/removal-lock?"+query.Encode(), nil, &lock)
+func (c *Client) lockRemoval(ctx context.Context, query url.Values) (RemovalLock, error) {
+	return c.post[RemovalLock](ctx, "/v1/removal-lock?"+query.Encode(), nil)
 }
 
 // UnlockRemoval releases the lock of a removal that is not going to happen. The lock expires if that fails.
@@ -71,7 +69,5 @@ func (o DrainOrder) IsFor(cluster perigee.ClusterID, id perigee.NodeID, incarnat
 // repeated. The node serves nothing more until it restarts.
 func (p *UserClient) DrainForRemoval(ctx context.Context, id perigee.NodeID, incarnation uint64) (drained bool, err error) {
 	signature := ed25519.Sign(p.Key, drainMessage(p.Cluster, id, incarnation))
-	b, _ := json.Marshal(DrainOrder{id, p.Key.Public().(ed25519.PublicKey), signature}) // only strings and bytes
-	err = p.post(ctx, "/v1/removal-drain", bytes.NewReader(b), &drained)
-	return drained, err
+	return p.postJSON[bool](ctx, "/v1/removal-drain", DrainOrder{id, p.Key.Public().(ed25519.PublicKey), signature})
 }

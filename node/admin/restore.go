@@ -29,8 +29,8 @@ type RestoreNeed struct {
 }
 
 // RestoreNeeds lists the data that the cluster would accept from a backup.
-func (c *Client) RestoreNeeds(ctx context.Context) (list []RestoreNeed, err error) {
-	return list, c.get(ctx, "/v1/restore", &list)
+func (c *Client) RestoreNeeds(ctx context.Context) ([]RestoreNeed, error) {
+	return c.get[[]RestoreNeed](ctx, "/v1/restore")
 }
 
 // RestoreBundle stores a bundle or an engine of a function on the node.
@@ -60,38 +60,30 @@ type ReplacedState struct {
 }
 
 // ReplaceState is like RestoreState, but also replaces state that is in use. The node must then be its primary.
-func (c *Client) ReplaceState(ctx context.Context, function string, dump io.Reader) (r ReplacedState, err error) {
-	return r, c.post(ctx, "/v1/state-replace/"+url.PathEscape(function)+"?size="+sizeOf(dump), dump, &r)
+func (c *Client) ReplaceState(ctx context.Context, function string, dump io.Reader) (ReplacedState, error) {
+	return c.post[ReplacedState](ctx, "/v1/state-replace/"+url.PathEscape(function)+"?size="+sizeOf(dump), dump)
 }
 
 // ReplaceStateFor is like ReplaceState, but the data is unavailable until its cells have arrived and a revision is live. The
 // revision "any" waits only for the cells.
-func (c *Client) ReplaceStateFor(ctx context.Context, function string, revision perigee.RevisionID, dump io.Reader) (r ReplacedState, err error) {
+func (c *Client) ReplaceStateFor(ctx context.Context, function string, revision perigee.RevisionID, dump io.Reader) (ReplacedState, error) {
 	query := url.Values{"revision": {string(revision)}, "size": {sizeOf(dump)}}
-	return r, c.post(ctx, "/v1/state-replace/"+url.PathEscape(function)+"?"+query.Encode(), dump, &r)
+	return c.post[ReplacedState](ctx, "/v1/state-replace/"+url.PathEscape(function)+"?"+query.Encode(), dump)
 }
 
 // ReinstateStateFor is like ReinstateState, but waits as ReplaceStateFor does.
 func (c *Client) ReinstateStateFor(ctx context.Context, function string, revision perigee.RevisionID, node perigee.NodeID, id string) error {
-	return c.post(ctx, asidePath("reinstate", function, node, id)+"?revision="+url.QueryEscape(string(revision)), nil, new(struct{}))
+	return c.change(ctx, asidePath("reinstate", function, node, id)+"?revision="+url.QueryEscape(string(revision)), nil)
 }
 
 // CopyState copies a function's data to a preview that is about to be deployed. The node becomes the preview's primary.
-func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (copied CopiedState, err error) {
-	manifest, err := json.Marshal(preview)
-	if err != nil {
-		return copied, err
-	}
-	return copied, c.post(ctx, "/v1/state-copy/"+url.PathEscape(source), bytes.NewReader(manifest), &copied)
+func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (CopiedState, error) {
+	return c.postJSON[CopiedState](ctx, "/v1/state-copy/"+url.PathEscape(source), preview)
 }
 
 func (c *Client) uploadRestoreItem(ctx context.Context, function, item string, body io.Reader) error {
-	resp, err := c.do(ctx, http.MethodPut, "/v1/restore/"+url.PathEscape(function)+"/"+item, body)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return c.decode(resp, new(struct{}))
+	_, err := c.call[struct{}](ctx, http.MethodPut, "/v1/restore/"+url.PathEscape(function)+"/"+item, body)
+	return err
 }
 
 // Remote reports whether the client is connected over the network rather than to a node's admin socket.
@@ -147,5 +139,6 @@ func (c *Client) CheckRestore(ctx context.Context, m *perigee.Manifest) error {
 	if resp.StatusCode == http.StatusNotFound {
 		return nil
 	}
-	return c.decode(resp, new(struct{}))
+	_, err = c.decode[struct{}](resp)
+	return err
 }

@@ -190,8 +190,8 @@ func (p *UserClient) testify(ctx context.Context, verify RevocationVerifier, han
 }
 
 func (p *UserClient) provenRevocations(ctx context.Context, verify RevocationVerifier) (map[perigee.NodeID]bool, error) {
-	var records [][]byte
-	if err := p.get(ctx, "/v1/revocations", &records); err != nil || len(records) == 0 {
+	records, err := p.get[[][]byte](ctx, "/v1/revocations")
+	if err != nil || len(records) == 0 {
 		return nil, err
 	}
 	return verify(p.genesisRecord, records)

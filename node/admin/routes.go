@@ -15,12 +15,12 @@ type Routes struct {
 }
 
 // Routes returns the measured round trips and the placement of a function's routes.
-func (c *Client) Routes(ctx context.Context, function string) (r Routes, err error) {
-	return r, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/routes", &r)
+func (c *Client) Routes(ctx context.Context, function string) (Routes, error) {
+	return c.get[Routes](ctx, "/v1/functions/"+url.PathEscape(function)+"/routes")
 }
 
 // Hints returns the entries of the cluster's status that say how its shape slows a function down, and which files its
 // containers lose.
-func (c *Client) Hints(ctx context.Context, function string) (hints []Problem, err error) {
-	return hints, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/hints", &hints)
+func (c *Client) Hints(ctx context.Context, function string) ([]Problem, error) {
+	return c.get[[]Problem](ctx, "/v1/functions/"+url.PathEscape(function)+"/hints")
 }

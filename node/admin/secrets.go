@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -36,7 +35,7 @@ func (p *UserClient) TrySecrets(ctx context.Context, function string, values map
 		if err := WriteFrames(&body, records...); err != nil {
 			return Ack{}, err
 		}
-		return Ack{}, p.post(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/try", &body, nil)
+		return Ack{}, p.notify(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/try", &body)
 	})
 	return err
 }
@@ -44,12 +43,7 @@ func (p *UserClient) TrySecrets(ctx context.Context, function string, values map
 // MissingRules maps each secret of a manifest that is the URL of a database to the outbound rules which the manifest lacks for
 // it. The list is empty if the host cannot be shown.
 func (c *Client) MissingRules(ctx context.Context, m *perigee.Manifest) (missing map[string][]string, err error) {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return nil, err
-	}
-	err = c.post(ctx, "/v1/functions/"+url.PathEscape(m.Name)+"/secrets/rules", bytes.NewReader(b), &missing)
-	return missing, err
+	return c.postJSON[map[string][]string](ctx, "/v1/functions/"+url.PathEscape(m.Name)+"/secrets/rules", m)
 }
 
 // LateReplica is a node that is not known to run a function with its current secrets.
@@ -63,8 +57,7 @@ type LateReplica struct {
 // before the change.
 func (c *Client) LateReplicas(ctx context.Context, function string, names []string, since record.HLC) (late []LateReplica, err error) {
 	query := url.Values{"name": names, "since": {strconv.FormatUint(uint64(since), 10)}}
-	err = c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/late?"+query.Encode(), &late)
-	return late, err
+	return c.get[[]LateReplica](ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/late?"+query.Encode())
 }
 
 func (p *UserClient) sendSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy, send func(context.Context, ...[]byte) (Ack, error)) (Ack, []perigee.NodeID, error) {

@@ -14,10 +14,10 @@ type Startup struct {
 
 // Startup asks the replicas of a function about its startup. With measure, one of them first measures the effect of
 // warm if the function has served expensive pages, which can take many seconds.
-func (c *Client) Startup(ctx context.Context, function string, measure bool) (s Startup, err error) {
+func (c *Client) Startup(ctx context.Context, function string, measure bool) (Startup, error) {
 	path := "/v1/functions/" + url.PathEscape(function) + "/startup"
 	if measure {
 		path += "?measure=1"
 	}
-	return s, c.get(ctx, path, &s)
+	return c.get[Startup](ctx, path)
 }

@@ -102,17 +102,17 @@ const (
 )
 
 // State lists the buckets of a function on all nodes. If function is "", it covers all functions.
-func (c *Client) State(ctx context.Context, function string) (s State, err error) {
-	return s, c.get(ctx, "/v1/state?"+url.Values{"function": {function}}.Encode(), &s)
+func (c *Client) State(ctx context.Context, function string) (State, error) {
+	return c.get[State](ctx, "/v1/state?"+url.Values{"function": {function}}.Encode())
 }
 
 // StateReplication asks the primary of a function's state how it is replicated.
 func (c *Client) StateReplication(ctx context.Context, function string) (*Replication, error) {
-	r := new(Replication)
-	if err := c.get(ctx, "/v1/state-replication/"+url.PathEscape(function), r); err != nil {
+	r, err := c.get[Replication](ctx, "/v1/state-replication/"+url.PathEscape(function))
+	if err != nil {
 		return nil, err
 	}
-	return r, nil
+	return &r, nil
 }
 
 // StateNodes lists the running nodes through which a function's data may pass. If the connected node is one of them, it
@@ -212,36 +212,23 @@ func (c *Client) ExportObjects(ctx context.Context, function, namespace string, 
 }
 
 func (c *Client) export(ctx context.Context, k perigee.KeptStore, query url.Values) (io.ReadCloser, error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID)+"?"+query.Encode(), nil)
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode != http.StatusOK {
-		defer resp.Body.Close()
-		return nil, c.responseError(resp)
-	}
-	return resp.Body, nil
+	return c.stream(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID)+"?"+query.Encode(), nil)
 }
 
 // MoveState moves the primary of a function's buckets to another node.
 func (c *Client) MoveState(ctx context.Context, function string, to perigee.NodeID) error {
-	return c.post(ctx, "/v1/state-move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil, new(struct{}))
+	return c.change(ctx, "/v1/state-move/"+url.PathEscape(function)+"?to="+url.QueryEscape(string(to)), nil)
 }
 
 // MoveStateAutomatically lets the primary of a function's state follow its traffic.
 func (c *Client) MoveStateAutomatically(ctx context.Context, function string) error {
-	return c.post(ctx, "/v1/state-auto/"+url.PathEscape(function), nil, new(struct{}))
+	return c.change(ctx, "/v1/state-auto/"+url.PathEscape(function), nil)
 }
 
 // DropStore deletes a bucket, a database or a blob store that its function no longer declares. kind is as in perigee.KeptStore.
 func (c *Client) DropStore(ctx context.Context, function, kind, name string) error {
 	query := url.Values{"kind": {kind}, "name": {name}}
-	resp, err := c.do(ctx, http.MethodPost, "/v1/state-drop/"+url.PathEscape(function)+"?"+query.Encode(), nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	return c.decode(resp, new(struct{}))
+	return c.change(ctx, "/v1/state-drop/"+url.PathEscape(function)+"?"+query.Encode(), nil)
 }
 
 // PromoteState is FailOverState without the result.
@@ -252,13 +239,13 @@ func (c *Client) PromoteState(ctx context.Context, function string, at perigee.N
 
 // FailOverState makes the copy on node at the primary of a function's state. If at is "", it chooses the most recent copy
 // on a running node. force allows this while the primary is still up, and for a damaged copy.
-func (c *Client) FailOverState(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
-	return p, c.post(ctx, promotionPath(function, at, force), nil, &p)
+func (c *Client) FailOverState(ctx context.Context, function string, at perigee.NodeID, force bool) (Promotion, error) {
+	return c.post[Promotion](ctx, promotionPath(function, at, force), nil)
 }
 
 // PlanFailOver returns the result that FailOverState would have now, and changes nothing.
-func (c *Client) PlanFailOver(ctx context.Context, function string, at perigee.NodeID, force bool) (p Promotion, err error) {
-	return p, c.get(ctx, promotionPath(function, at, force), &p)
+func (c *Client) PlanFailOver(ctx context.Context, function string, at perigee.NodeID, force bool) (Promotion, error) {
+	return c.get[Promotion](ctx, promotionPath(function, at, force))
 }
 
 func promotionPath(function string, at perigee.NodeID, force bool) string {
@@ -271,12 +258,12 @@ func promotionPath(function string, at perigee.NodeID, force bool) string {
 
 // ReinstateState replaces a function's state with a set-aside copy on a node. id is a perigee.KeptStore.Copy.
 func (c *Client) ReinstateState(ctx context.Context, function string, node perigee.NodeID, id string) error {
-	return c.post(ctx, asidePath("reinstate", function, node, id), nil, new(struct{}))
+	return c.change(ctx, asidePath("reinstate", function, node, id), nil)
 }
 
 // DiscardState deletes a set-aside copy of a function's state on a node. id is a perigee.KeptStore.Copy.
 func (c *Client) DiscardState(ctx context.Context, function string, node perigee.NodeID, id string) error {
-	return c.post(ctx, asidePath("discard", function, node, id), nil, new(struct{}))
+	return c.change(ctx, asidePath("discard", function, node, id), nil)
 }
 
 func asidePath(action, function string, node perigee.NodeID, id string) string {

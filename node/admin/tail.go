@@ -120,16 +120,14 @@ const MaxTailEvent = 1 << 20
 // Tail calls event for the buffered requests of all nodes, oldest first, and then, with q.Follow, for each request
 // shortly after it finishes. If event returns an error, Tail stops and returns it.
 func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) error) error {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/requests?"+q.Values().Encode(), nil)
+	events, err := c.stream(ctx, http.MethodGet, "/v1/requests?"+q.Values().Encode(), nil)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return c.responseError(resp)
-	}
+	defer events.Close()
+
 	caughtUp := false
-	in := bufio.NewScanner(resp.Body)
+	in := bufio.NewScanner(events)
 	in.Buffer(nil, MaxTailEvent)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
@@ -164,6 +162,6 @@ type RequestLookup struct {
 
 // LookupRequest finds a recent request by its ID. Each gateway keeps a bounded number of requests in memory, and keeps
 // failed and refused ones longer. The function's output for the request is available from Logs.
-func (c *Client) LookupRequest(ctx context.Context, id string) (l RequestLookup, err error) {
-	return l, c.get(ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode(), &l)
+func (c *Client) LookupRequest(ctx context.Context, id string) (RequestLookup, error) {
+	return c.get[RequestLookup](ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode())
 }

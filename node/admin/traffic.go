@@ -125,9 +125,9 @@ func (c *Client) Traffic(ctx context.Context, q TrafficQuery) (*Traffic, error) 
 	for _, g := range q.Groups {
 		v.Add("group", strconv.Itoa(int(g)))
 	}
-	t := &Traffic{}
-	if err := c.get(ctx, "/v1/traffic?"+v.Encode(), t); err != nil {
+	t, err := c.get[Traffic](ctx, "/v1/traffic?"+v.Encode())
+	if err != nil {
 		return nil, err
 	}
-	return t, nil
+	return &t, nil
 }

@@ -109,8 +109,7 @@ func (c *Client) deployUploaded(ctx context.Context, on perigee.NodeID, revision
 func (u *bundleUpload) run(ctx context.Context, retryTime time.Duration) (perigee.NodeID, error) {
 	reached, fruitless, lastContact := map[perigee.NodeID]int64{}, 0, time.Now()
 	for first := true; ; first = false {
-		var offer UploadOffer
-		err := u.post(ctx, "/v1/uploads", http.NoBody, &offer)
+		offer, err := u.post[UploadOffer](ctx, "/v1/uploads", http.NoBody)
 		refusedForGood := isRefusedUpload(err) && (first || u.hasConflict(ctx))
 		if refusedForGood || errors.Is(err, peerlink.ErrIdentityRefused) {
 			return "", nil // the deploy will report the same error
@@ -170,23 +169,24 @@ func (u *bundleUpload) send(ctx context.Context, offer UploadOffer) error {
 
 	event := DeployEvent{Step: StepSending, Node: offer.Node, Detail: "the bundle", Total: perigee.Bytes(difference.Literal)}
 	return reportUpload(u.progress, event, difference.Encoded, func() error {
-		return u.post(ctx, "/v1/uploads/"+url.PathEscape(string(offer.Node))+"?"+query.Encode(), body, new(struct{}))
+		_, err := u.post[struct{}](ctx, "/v1/uploads/"+url.PathEscape(string(offer.Node))+"?"+query.Encode(), body)
+		return err
 	})
 }
 
 // post sends the deploy's records, followed by rest.
-func (u *bundleUpload) post(ctx context.Context, path string, rest io.Reader, out any) error {
+func (u *bundleUpload) post[T any](ctx context.Context, path string, rest io.Reader) (out T, err error) {
 	resp, err := u.client.do(ctx, http.MethodPost, path, io.MultiReader(bytes.NewReader(u.records.Bytes()), rest))
 	if err != nil {
-		return err
+		return out, err
 	}
 	defer resp.Body.Close()
 
-	err = u.client.decode(resp, out)
+	out, err = u.client.decode[T](resp)
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusServiceUnavailable {
-		return refusedUploadError{err}
+		return out, refusedUploadError{err}
 	}
-	return err
+	return out, err
 }
 
 // reportUpload runs upload, and reports event with the bytes sent so far. It calls progress only on the caller's goroutine.

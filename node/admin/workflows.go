@@ -119,15 +119,13 @@ func workflowPath(function, workflow string) string {
 }
 
 // WorkflowCounts counts the instances of a Workflow.
-func (c *Client) WorkflowCounts(ctx context.Context, function, workflow string) (counts WorkflowCounts, err error) {
-	err = c.get(ctx, workflowPath(function, workflow), &counts)
-	return counts, err
+func (c *Client) WorkflowCounts(ctx context.Context, function, workflow string) (WorkflowCounts, error) {
+	return c.get[WorkflowCounts](ctx, workflowPath(function, workflow))
 }
 
 // WorkflowInstances lists instances. The query takes status, after and limit.
-func (c *Client) WorkflowInstances(ctx context.Context, function, workflow string, query url.Values) (page WorkflowPage, err error) {
-	err = c.get(ctx, workflowPath(function, workflow)+"/instances?"+query.Encode(), &page)
-	return page, err
+func (c *Client) WorkflowInstances(ctx context.Context, function, workflow string, query url.Values) (WorkflowPage, error) {
+	return c.get[WorkflowPage](ctx, workflowPath(function, workflow)+"/instances?"+query.Encode())
 }
 
 // ErrNoInstance matches the error of WorkflowInstance if there is no such instance or Workflow.
@@ -146,7 +144,7 @@ func (c *Client) WorkflowInstance(ctx context.Context, function, workflow, id st
 	}
 	defer resp.Body.Close()
 
-	err = c.decode(resp, &instance)
+	instance, err = c.decode[WorkflowInstance](resp)
 	if resp.StatusCode == http.StatusNotFound {
 		err = noInstanceError{err}
 	}
@@ -156,7 +154,8 @@ func (c *Client) WorkflowInstance(ctx context.Context, function, workflow, id st
 // ResumeUnlistedInstances lets the instances that a restore has paused continue when they next report to the index. A restored
 // index lacks the newest instances, so call this before you list and resume the others.
 func (c *Client) ResumeUnlistedInstances(ctx context.Context, function, workflow string) error {
-	return c.post(ctx, workflowPath(function, workflow)+"/resume-restored", nil, &WorkflowCounts{})
+	_, err := c.post[WorkflowCounts](ctx, workflowPath(function, workflow)+"/resume-restored", nil)
+	return err
 }
 
 // ControlWorkflow sends an instance one of the commands create, event, pause, resume, terminate, restart and delete.
@@ -167,6 +166,5 @@ func (c *Client) ControlWorkflow(ctx context.Context, function, workflow, id, co
 	if err := encoder.Encode(args); err != nil {
 		return after, err
 	}
-	err := c.post(ctx, workflowPath(function, workflow)+"/"+url.PathEscape(command)+"?id="+url.QueryEscape(id), &body, &after)
-	return after, err
+	return c.post[WorkflowSummary](ctx, workflowPath(function, workflow)+"/"+url.PathEscape(command)+"?id="+url.QueryEscape(id), &body)
 }

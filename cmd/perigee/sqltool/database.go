@@ -28,13 +28,14 @@ type Database struct {
 
 func (d Database) String() string { return "database " + d.Name + " of " + d.Function }
 
-func (d Database) call(ctx context.Context, method, operation string, query url.Values, body io.Reader, result any) error {
+func (d Database) call[T any](ctx context.Context, method, operation string, query url.Values, body io.Reader) (result T, err error) {
 	response, err := d.Client.SQL(ctx, method, d.Function, d.Name, operation, query, body)
 	if err != nil {
-		return err
+		return result, err
 	}
 	defer response.Close()
-	return json.NewDecoder(response).Decode(result)
+	err = json.NewDecoder(response).Decode(&result)
+	return result, err
 }
 
 func (d Database) changeQuery(query url.Values) url.Values {
@@ -45,13 +46,13 @@ func (d Database) changeQuery(query url.Values) url.Values {
 }
 
 // History describes the versions that can be restored.
-func (d Database) History(ctx context.Context) (h sqlapi.History, err error) {
-	return h, d.call(ctx, http.MethodGet, "history", nil, nil, &h)
+func (d Database) History(ctx context.Context) (sqlapi.History, error) {
+	return d.call[sqlapi.History](ctx, http.MethodGet, "history", nil, nil)
 }
 
 // Bookmark returns the database's position at a point, which is a time or a bookmark, or its current position for "".
 func (d Database) Bookmark(ctx context.Context, point string) (bookmark string, err error) {
-	return bookmark, d.call(ctx, http.MethodGet, "bookmark", url.Values{"at": {point}}, nil, &bookmark)
+	return d.call[string](ctx, http.MethodGet, "bookmark", url.Values{"at": {point}}, nil)
 }
 
 // Export streams the database as a SQLite file. point is as for Bookmark.
@@ -64,27 +65,29 @@ func (d Database) Import(ctx context.Context, file io.Reader) (r sqlapi.Replacem
 	if _, err := d.Bookmark(ctx, ""); err != nil { // so that no data is sent to a node that may not have it
 		return r, err
 	}
-	return r, d.call(ctx, http.MethodPost, "import", d.changeQuery(url.Values{}), io.NopCloser(file), &r)
+	return d.call[sqlapi.Replacement](ctx, http.MethodPost, "import", d.changeQuery(url.Values{}), io.NopCloser(file))
 }
 
 // Restore returns the database to a time or a bookmark.
-func (d Database) Restore(ctx context.Context, point string) (r sqlapi.Replacement, err error) {
-	return r, d.call(ctx, http.MethodPost, "restore", d.changeQuery(url.Values{"at": {point}}), nil, &r)
+func (d Database) Restore(ctx context.Context, point string) (sqlapi.Replacement, error) {
+	return d.call[sqlapi.Replacement](ctx, http.MethodPost, "restore", d.changeQuery(url.Values{"at": {point}}), nil)
 }
 
 // EraseHistory deletes the earlier versions of the database.
 func (d Database) EraseHistory(ctx context.Context) error {
-	return d.call(ctx, http.MethodPost, "erase-history", nil, nil, new(struct{}))
+	_, err := d.call[struct{}](ctx, http.MethodPost, "erase-history", nil, nil)
+	return err
 }
 
 // Delete deletes a database that its function no longer declares.
 func (d Database) Delete(ctx context.Context) error {
-	return d.call(ctx, http.MethodPost, "delete", nil, nil, new(struct{}))
+	_, err := d.call[struct{}](ctx, http.MethodPost, "delete", nil, nil)
+	return err
 }
 
 // AppliedMigrations returns the rows of the migrations table that the live manifest names.
-func (d Database) AppliedMigrations(ctx context.Context) (list []sqlapi.AppliedMigration, err error) {
-	return list, d.call(ctx, http.MethodGet, "migrations", nil, nil, &list)
+func (d Database) AppliedMigrations(ctx context.Context) ([]sqlapi.AppliedMigration, error) {
+	return d.call[[]sqlapi.AppliedMigration](ctx, http.MethodGet, "migrations", nil, nil)
 }
 
 // Migrate applies those of the migrations that are pending.
@@ -93,7 +96,7 @@ func (d Database) Migrate(ctx context.Context, all []sqlapi.Migration) (report s
 		return report, err
 	}
 	body, _ := json.Marshal(all) // only strings
-	return report, d.call(ctx, http.MethodPost, "migrations", d.changeQuery(url.Values{}), bytes.NewReader(body), &report)
+	return d.call[sqlapi.MigrationReport](ctx, http.MethodPost, "migrations", d.changeQuery(url.Values{}), bytes.NewReader(body))
 }
 
 // WithScratchFile calls use with the name of a file in a private directory, which is deleted afterwards.
