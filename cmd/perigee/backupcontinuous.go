@@ -117,11 +117,7 @@ func newBackupDisable(t *clusterTarget) *cobra.Command {
 		Short:   "Stop the continuous backup to an S3 service",
 		Long:    "The existing backup stays in the bucket and can be restored. It no longer expires.",
 		Example: "  perigee backup disable vault",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			s, err := p.BackupStatus(cmd.Context())
 			if err != nil {
 				return err
@@ -135,7 +131,7 @@ func newBackupDisable(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, ack, "continuous backup to %s is off; the existing backup stays in the bucket\n", service)
-		},
+		}),
 	}
 }
 
@@ -148,11 +144,7 @@ func newBackupStatus(t *clusterTarget) *cobra.Command {
 			"all destinations have every change that was made before it started. The nodes list the bucket to confirm\n" +
 			"that, and first replace any object that is missing, changed or archived.",
 		Example: "  perigee backup status\n  perigee backup status --wait 10m",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			s, saved, err := awaitBackup(cmd.Context(), p, wait)
 			const off = "continuous backup is off: start it with `perigee backup enable SERVICE`"
 			switch {
@@ -167,7 +159,7 @@ func newBackupStatus(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return fmt.Errorf("the backup is still behind after %v", wait)
-		},
+		}),
 	}
 	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this `DURATION` for all earlier changes to be saved")
 	return c

@@ -22,11 +22,7 @@ func newBackupResolve(t *clusterTarget) *cobra.Command {
 			"after the retention period, and the backups of other epochs stay. To keep the other side's data instead,\n" +
 			"first load it with `perigee restore --history` or `perigee restore --fingerprint`.",
 		Example: "  perigee restore s3:vault --history 1 --function shop\n  perigee backup resolve vault",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			// A function that was just restored is about to begin another history, which the choice must include.
 			s, _, err := awaitBackup(cmd.Context(), p, 10*time.Second)
 			if err != nil {
@@ -45,7 +41,7 @@ func newBackupResolve(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, ack, "restores from %s will use this cluster's data; wait for the new copies with `perigee backup status --wait 10m`\n", service)
-		},
+		}),
 	}
 }
 

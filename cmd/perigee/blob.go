@@ -110,11 +110,7 @@ func newBlobGet(t *clusterTarget) *cobra.Command {
 		Use:     "get FUNCTION STORE KEY [FILE]",
 		Short:   "Download an object to a file, or to standard output",
 		Example: "  perigee blob get shop photos products/tea.jpg tea.jpg",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			resp, err := p.Blob(cmd.Context(), args[0], args[1], remote.BlobRequest(http.MethodGet, url.Values{"key": {args[2]}}, nil))
 			if err != nil {
 				return err
@@ -133,7 +129,7 @@ func newBlobGet(t *clusterTarget) *cobra.Command {
 				return fmt.Errorf("download %s: %w", args[2], err)
 			}
 			return nil
-		},
+		}),
 	}
 }
 
@@ -213,11 +209,7 @@ func newBlobRm(t *clusterTarget) *cobra.Command {
 		Use:     "rm FUNCTION STORE KEY...",
 		Short:   "Delete objects",
 		Example: "  perigee blob rm shop photos products/tea.jpg",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			if err := confirmOutage(cmd, fmt.Sprintf("deleting %s from blob store %s of %s cannot be undone", display.List(args[2:]), args[1], args[0])); err != nil {
 				return err
 			}
@@ -229,7 +221,7 @@ func newBlobRm(t *clusterTarget) *cobra.Command {
 				resp.Body.Close()
 			}
 			return t.printResult(cmd, struct{}{}, "deleted %s\n", display.List(args[2:]))
-		},
+		}),
 	}
 }
 
@@ -244,11 +236,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 			"its new location. Afterwards, set `store` in perigee.toml to match.\n\n" +
 			"Repeat the command to continue an interrupted move. To cancel one, move the store to its present location.",
 		Example: "  perigee blob move shop photos --to s3:media\n  perigee blob move shop photos --to embedded",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			if abortUploads {
 				if err := confirmOutage(cmd, fmt.Sprintf("the move discards all unfinished uploads to blob store %s of %s", args[1], args[0])); err != nil {
 					return err
@@ -270,7 +258,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 				setting = "no store key"
 			}
 			return t.printResult(cmd, moved, "%s; %s is in %s\nnext: make sure that [blob.%[2]s] in perigee.toml has %[4]s, and deploy\n", describe(moved), args[1], to, setting)
-		},
+		}),
 	}
 
 	c.Flags().StringVar(&to, "to", "", "the new `LOCATION`: embedded, or s3:NAME for a service in the nodes' settings")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/blob"
 )
 
@@ -73,11 +74,7 @@ func newBlobRevokeURLs(t *clusterTarget) *cobra.Command {
 		Short:   "End all signed URLs of a blob store",
 		Long:    "Revoke-urls replaces the store's signing key, and waits 15 seconds until no node uses the old one. URLs that\nare signed meanwhile may end too. Transfers that have begun are finished.",
 		Example: "  perigee blob revoke-urls shop photos",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			fmt.Fprintln(cmd.ErrOrStderr(), "replacing the signing key on all nodes")
 			resp, err := p.Blob(cmd.Context(), args[0], args[1], remote.BlobRequest(http.MethodPost, url.Values{"revokeUrls": {""}}, nil))
 			if err != nil {
@@ -85,6 +82,6 @@ func newBlobRevokeURLs(t *clusterTarget) *cobra.Command {
 			}
 			resp.Body.Close()
 			return t.printResult(cmd, struct{}{}, "revoked the signed URLs of %s\n", args[1])
-		},
+		}),
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newBudget(t *clusterTarget) *cobra.Command {
@@ -17,11 +18,7 @@ func newBudget(t *clusterTarget) *cobra.Command {
 		Long: "Budget lists this month's function and account budgets, with the spending of all nodes so far.\n" +
 			"Declare budgets in the manifest, as described in docs/operate/bill.md.",
 		Example: "  perigee budget",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			states, err := p.Budgets(cmd.Context())
 			if err != nil {
 				return err
@@ -34,6 +31,6 @@ func newBudget(t *clusterTarget) *cobra.Command {
 					strconv.FormatFloat(100*s.Spent/amount, 'f', 1, 64), cmp.Or(s.Terms.Then, perigee.BudgetStop))
 			}
 			return t.printTable(cmd, states, out)
-		},
+		}),
 	}
 }

@@ -26,11 +26,7 @@ func newCertLs(t *clusterTarget) *cobra.Command {
 		Long: "Ls shows whether each host's certificate comes from a public CA or from the cluster's own CA, when\n" +
 			"it expires, and why its last order failed, if it did.",
 		Example: "  perigee cert ls",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			list, err := p.Certs(cmd.Context())
 			if err != nil {
 				return err
@@ -44,7 +40,7 @@ func newCertLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(c.Host, c.From+" CA", expires, describeCertStatus(&c))
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 }
 
@@ -79,17 +75,13 @@ func newCertRenew(t *clusterTarget) *cobra.Command {
 		Use:     "renew HOST",
 		Short:   "Order a new certificate for a host now",
 		Example: "  perigee cert renew shop.example.com",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			if err := p.RenewCert(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering a new certificate; `perigee cert ls` shows the progress\n", args[0])
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s: ordering a new certificate; `perigee cert ls` shows the progress\n", args[0])
 			return err
-		},
+		}),
 	}
 }
 

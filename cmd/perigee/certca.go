@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newCertCA(t *clusterTarget) *cobra.Command {
@@ -14,11 +16,7 @@ func newCertCA(t *clusterTarget) *cobra.Command {
 			"on clients that need to trust those hosts. A year before the CA certificate expires,\n" +
 			"`perigee status` warns you and this command prints its successor, which has the same key.",
 		Example: "  perigee cert ca > perigee-ca.pem\n  curl --cacert perigee-ca.pem https://hello.perigee.internal/",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			ca, err := p.WebCA(cmd.Context())
 			if err != nil {
 				return err
@@ -28,6 +26,6 @@ func newCertCA(t *clusterTarget) *cobra.Command {
 			}
 			_, err = fmt.Fprint(cmd.OutOrStdout(), ca.Certificate)
 			return err
-		},
+		}),
 	}
 }

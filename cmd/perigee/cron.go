@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newCron(t *clusterTarget) *cobra.Command {
@@ -26,11 +27,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 		Long: "List the schedules of one function or of all functions. LAST shows the time and response status of recent\n" +
 			"runs, newest first. See docs/write/triggers.md for how to declare a schedule.",
 		Example: "  perigee cron ls digest",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			list, err := p.Schedules(cmd.Context(), strings.Join(args, ""))
 			if err != nil {
 				return err
@@ -52,7 +49,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(s.Function, s.Cron, cmp.Or(s.Zone, "UTC"), cmp.Or(s.Path, "/"), next, cmp.Or(strings.Join(last, ", "), "-"))
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 }
 
@@ -77,17 +74,13 @@ func newCronRun(t *clusterTarget) *cobra.Command {
 			"does not need to have a schedule. The request does not affect scheduled runs, and\n" +
 			"`perigee cron ls` does not list it.",
 		Example: "  perigee cron run digest /nightly",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.clientInsideResidency(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.clientInsideResidency, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			r, err := newRequest(cmd, http.MethodPost, args[1], "", []string{edgeproxy.HeaderTrigger + ": " + perigee.TriggerCron})
 			if err != nil {
 				return err
 			}
 			return t.invoke(cmd, p, args[0], r)
-		},
+		}),
 	}
 }
 

@@ -173,12 +173,7 @@ func newDomainLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls [FUNCTION]",
 		Short:   "List domains and their states",
 		Example: "  perigee domain ls shops",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
-
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			function := ""
 			if len(args) > 0 {
 				function = args[0]
@@ -197,7 +192,7 @@ func newDomainLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(d.Host, d.Function, string(d.State), d.Reason)
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 }
 
@@ -206,17 +201,13 @@ func newDomainShow(t *clusterTarget) *cobra.Command {
 		Use:     "show FUNCTION HOST",
 		Short:   "Check a domain's DNS records, and show its state",
 		Example: "  perigee domain show shops shop.customer.com",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			d, err := p.CheckDomain(cmd.Context(), args[0], args[1])
 			if err != nil {
 				return err
 			}
 			return t.printResult(cmd, d, "%s", formatDomain(&d))
-		},
+		}),
 	}
 }
 

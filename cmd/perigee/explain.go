@@ -35,11 +35,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			"the region where the route runs, the time that this saves, and what a hard rule costs. Hints say when\n" +
 			"distant replicas, distant gateways or interpreted JavaScript cost time, and what would help.",
 		Example: "  perigee explain placement shop",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			s, _, err := p.Function(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -89,7 +85,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 				return nil
 			}
 			return primaryErr
-		},
+		}),
 	}
 }
 
@@ -209,11 +205,7 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 			"and latency measurements as for a real request, but does not invoke the function.\n\n" +
 			"A function's name stands for its first route.",
 		Example: "  perigee explain route https://hello.example.com/ --from syd\n  perigee explain route hello.example.com --from 203.0.113.7\n  perigee explain route hello",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			url, err := routeURL(cmd.Context(), p, args[0])
 			if err != nil {
 				return err
@@ -229,7 +221,7 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), e)
 			}
 			return explainRoute(cmd, &e)
-		},
+		}),
 	}
 	f := c.Flags()
 	f.StringVar(&from, "from", "", "client `LOCATION`: a region, a city, an IP address or node:ID (default: the connected node's region)")

@@ -103,11 +103,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls",
 		Short:   "List keys and their scopes",
 		Example: "  perigee key ls",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			tokens, err := listTokensAndKeys(cmd.Context(), p)
 			if err != nil {
 				return err
@@ -139,7 +135,7 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 			}
 
 			return t.printTable(cmd, keys, out)
-		},
+		}),
 	}
 }
 

@@ -22,11 +22,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls",
 		Short:   "List the cluster's nodes",
 		Example: "  perigee node ls",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			nodes, err := p.Nodes(cmd.Context())
 			if err != nil {
 				return err
@@ -78,7 +74,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 					clock, formatDaysLeft(n.Expires))
 			}
 			return t.printTable(cmd, nodes, out)
-		},
+		}),
 	}
 }
 

@@ -213,11 +213,7 @@ func newObjectsDrop(t *clusterTarget) *cobra.Command {
 		Long: "Objects are kept for 30 days after a migration has deleted their class or their function was removed.\n" +
 			"Drop deletes them now. This cannot be undone. On a terminal, drop asks for confirmation.",
 		Example: "  perigee objects drop chat OldRoom",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			what := fmt.Sprintf("all %s objects of %s", args[1], args[0])
 			if err := confirmOutage(cmd, "deleting "+what+" cannot be undone"); err != nil {
 				return err
@@ -226,6 +222,6 @@ func newObjectsDrop(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "deleted %s\n", what)
-		},
+		}),
 	}
 }

@@ -52,11 +52,7 @@ func newObjectsCells(t *clusterTarget) *cobra.Command {
 		Long: "A cell's objects run on its node, which is its anchor unless that is unavailable. A directory records where\n" +
 			"the named objects of its jurisdiction are. `perigee state ls` shows the size and the replicas of each cell.",
 		Example: "  perigee objects cells chat",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateManager(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateManager, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			cells, err := objectCells(cmd.Context(), p, args[0])
 			if err != nil {
 				return err
@@ -71,7 +67,7 @@ func newObjectsCells(t *clusterTarget) *cobra.Command {
 				out.AddRow(fmt.Sprint(c.Cell), cmp.Or(string(c.Node), "-"), cmp.Or(string(c.Region), "-"), string(c.Anchor), cmp.Or(c.Jurisdiction, "-"), directory)
 			}
 			return t.printTable(cmd, cells, out)
-		},
+		}),
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newPlacement(t *clusterTarget) *cobra.Command {
@@ -21,17 +22,13 @@ func newPlacementShow(t *clusterTarget) *cobra.Command {
 		Use:     "show FUNCTION",
 		Short:   "Show a function's current placement rules",
 		Example: "  perigee placement show shop",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			s, _, err := p.Function(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
 			return t.printResult(cmd, s.Policy(), "%s", formatPlacementTOML(s.Function))
-		},
+		}),
 	}
 }
 

@@ -48,11 +48,7 @@ func newPreviewLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls [FUNCTION]",
 		Short:   "List previews with their URLs and expiry times",
 		Example: "  perigee preview ls\n  perigee preview ls shop --json",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			functions, err := p.Functions(cmd.Context())
 			if err != nil {
 				return err
@@ -66,7 +62,7 @@ func newPreviewLs(t *clusterTarget) *cobra.Command {
 				}
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 }
 

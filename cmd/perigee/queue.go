@@ -26,11 +26,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 			"failed every attempt. A count with + is a lower bound. If a queue cannot be read, its counts are ? and the\n" +
 			"exit code is 1. See docs/write/triggers.md for how to declare a queue.",
 		Example: "  perigee queue ls digest",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			list, err := p.Queues(cmd.Context(), strings.Join(args, ""))
 			if err != nil {
 				return err
@@ -61,7 +57,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return fmt.Errorf("cannot read %s: see `perigee status`", display.Plural(unreadable, "queue"))
-		},
+		}),
 	}
 }
 
@@ -72,11 +68,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 		Use:     "peek FUNCTION QUEUE",
 		Short:   "Show queued messages without removing them",
 		Example: "  perigee queue peek digest mail --dead",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			list, err := p.PeekQueue(cmd.Context(), args[0], queueName(args[1], dead), limit)
 			if err != nil {
 				return err
@@ -94,7 +86,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 				out.AddRow(m.ID, display.Age(m.Sent), strconv.Itoa(m.Tries), strconv.Itoa(m.Status), text)
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 	c.Flags().BoolVar(&dead, "dead", false, "show dead letters instead of waiting messages")
 	c.Flags().IntVarP(&limit, "limit", "n", 20, "show at most `N` messages, up to 1000")

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -48,11 +49,7 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an\n" +
 			"operator key.\n\n" + cellArgumentHelp + "\nThe objects in other cells are kept.",
 		Example: "  perigee state reset shop",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateManager(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateManager, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			needs, err := p.RestoreNeeds(cmd.Context())
 			if err != nil {
 				return err
@@ -75,6 +72,6 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 				return t.printResult(cmd, struct{}{}, "the cell %s is now empty\n", args[0])
 			}
 			return t.printResult(cmd, struct{}{}, "%s now has empty buckets\n", args[0])
-		},
+		}),
 	}
 }

@@ -176,12 +176,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls FUNCTION",
 		Short:   "List a function's secrets without their values",
 		Example: "  perigee secret ls shop",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
-
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			m := cmp.Or(t.selected, &perigee.Manifest{Name: args[0]})
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil {
 				m = &fn.Live.Manifest
@@ -214,7 +209,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(s.Name, display.Age(s.Created), author, used, display.List(s.Sealed))
 			}
 			return t.printTable(cmd, list, out)
-		},
+		}),
 	}
 }
 
@@ -226,11 +221,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			"Other running instances keep it until they are reloaded. Nodes and backups may still have the encrypted\n" +
 			"value, so also rotate the underlying credential.",
 		Example: "  perigee secret rm shop DB_URL",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			list, err := p.Secrets(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -256,7 +247,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 				}
 			}
 			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])
-		},
+		}),
 	}
 }
 

@@ -251,18 +251,14 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 		Use:     "get FUNCTION BUCKET KEY",
 		Short:   "Print the value of a key",
 		Example: "  perigee state get shop carts anna",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateClient(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			value, err := kv.Via(p, args[0], args[1]).Get(cmd.Context(), args[2])
 			if err != nil {
 				return err
 			}
 			_, err = cmd.OutOrStdout().Write(value.Data)
 			return err
-		},
+		}),
 	}
 }
 
@@ -344,12 +340,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			"has caught up. With --auto, the primary follows its traffic instead, as it does for a new function.\n\n" +
 			cellArgumentHelp + "\nWith --auto, a cell returns to its anchor.",
 		Example: "  perigee state move shop ams-1\n  perigee state move shop --auto",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateManager(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
-
+		RunE: withFunctionClient(t.stateManager, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			if auto {
 				if err := p.MoveStateAutomatically(cmd.Context(), args[0]); err != nil {
 					return err
@@ -365,7 +356,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "moved the state of %s to %s in %.1f s\n", args[0], args[1], time.Since(start).Seconds())
-		},
+		}),
 	}
 
 	cmd.Flags().BoolVar(&auto, "auto", false, "let the primary move to the allowed node where requests wait least")

@@ -101,11 +101,7 @@ func newStateDiscard(t *clusterTarget) *cobra.Command {
 		Long: "Discard deletes a copy of a function's state that was set aside. This cannot be undone, so first save the\n" +
 			"writes that you need with `perigee state export --id`. The state in service is not affected.\n\n" + asideCopyHelp,
 		Example: "  perigee state discard shop fra-1/df3k2x9a1b7c",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			node, id, _ := strings.Cut(args[1], "/")
 			if err := confirmOutage(cmd, fmt.Sprintf("deleting the set-aside copy %s of %s cannot be undone, and it may have writes that no other copy has", args[1], args[0])); err != nil {
 				return err
@@ -114,7 +110,7 @@ func newStateDiscard(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "deleted the set-aside state of %s on %s\n", args[0], node)
-		},
+		}),
 	}
 }
 

@@ -28,11 +28,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			"read it with `perigee state export --id` or go back to it with `perigee state reinstate`.\n\n" +
 			"If the only copy is damaged, --at PRIMARY --force keeps the data that is still readable.\n\n" + cellArgumentHelp,
 		Example: "  perigee state promote shop --dry-run\n  perigee state promote shop\n  perigee state promote shop --at fra-1 --force",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.stateManager(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.stateManager, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			before, err := p.State(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -83,7 +79,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 				t.reportReplication(cmd, p, args[0], "", settleTimeout)
 			}
 			return errors.Join(err, errCells)
-		},
+		}),
 	}
 
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the most recent copy on a running node)")

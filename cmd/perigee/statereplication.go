@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -38,10 +39,8 @@ func awaitReplication(ctx context.Context, p *admin.UserClient, live *perigee.Re
 			return r, err
 		}
 		show.ShowPending("waiting for the replicas of its state")
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, settlePoll) {
 			return r, err
-		case <-time.After(settlePoll):
 		}
 	}
 }

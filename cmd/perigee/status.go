@@ -35,11 +35,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 		Example: "  perigee status\n" +
 			"  perigee status --check    # for monitors and scripts\n" +
 			"  perigee status --json | jq '.problems[] | {kind, subject}'",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			s, err := p.ClusterStatus(cmd.Context())
 			if err != nil {
 				return err
@@ -60,7 +56,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 				return errAlreadyPrinted
 			}
 			return nil
-		},
+		}),
 	}
 
 	c.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the verdict is healthy")

@@ -175,11 +175,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 		Use:     "ls",
 		Short:   "List tokens",
 		Example: "  perigee token ls",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			tokens, err := p.Tokens(cmd.Context())
 			if err != nil {
 				return err
@@ -201,7 +197,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(string(k.ID), string(k.Kind), string(k.Region), string(k.Signer), state)
 			}
 			return t.printTable(cmd, tokens, out)
-		},
+		}),
 	}
 }
 
@@ -216,11 +212,7 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 		Long: "Revoke takes an ID from `perigee token ls`: either an unused token or the key that redeemed a token.\n" +
 			"Functions that the key deployed keep running. To remove a node, use `perigee node rm`.",
 		Example: "  perigee token revoke k3f9a1b2c4d5e6f70",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			tokens, err := listTokensAndKeys(cmd.Context(), p)
 			if err != nil {
 				return err
@@ -240,7 +232,7 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 				fmt.Fprintln(cmd.ErrOrStderr(), revokedOperatorHelp)
 			}
 			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", id, display.List(ack.Stored))
-		},
+		}),
 	}
 }
 

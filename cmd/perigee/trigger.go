@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func newTrigger(t *clusterTarget) *cobra.Command {
@@ -22,17 +23,13 @@ func newTriggerTest(t *clusterTarget) *cobra.Command {
 			"The event is neither queued nor retried. For a webhook, it is the request that the function receives after\n" +
 			"the signature has been verified. See docs/write/triggers.md for the event formats.",
 		Example: "  perigee trigger test digest /collect -d '{\"text\": \"hello\"}'\n  perigee trigger test shop /paid -d @invoice.json",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.clientInsideResidency(cmd.Context(), args[0])
-			if err != nil {
-				return err
-			}
+		RunE: withFunctionClient(t.clientInsideResidency, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			r, err := newRequest(cmd, http.MethodPost, args[1], data, append(headers, edgeproxy.HeaderTrigger+": test"))
 			if err != nil {
 				return err
 			}
 			return t.invoke(cmd, p, args[0], r)
-		},
+		}),
 	}
 	f := c.Flags()
 	f.StringVarP(&data, "data", "d", "", "use `BODY` instead of the sample body; \"@FILE\" reads a file, \"@-\" standard input")

@@ -28,12 +28,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 		Example: "  perigee usage\n" +
 			"  perigee usage shop --hours 24\n" +
 			"  perigee usage --month 2026-12",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
-
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
 			function := ""
 			if len(args) > 0 {
 				function = args[0]
@@ -50,7 +45,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), u)
 			}
 			return printUsage(cmd.OutOrStdout(), &u)
-		},
+		}),
 	}
 
 	c.Flags().StringVar(&month, "month", "", "show this `MONTH` (UTC), like 2026-12")
