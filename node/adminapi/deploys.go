@@ -153,28 +153,15 @@ func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = api.Deployer.TakeEngine(r.Context(), size, peercall.PacedReader(w, r, time.Now().Add(deploy.UploadTimeout)))
 	}
-	if err != nil {
-		WriteError(w, httpStatusForError(err), err)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, struct{}{})
+	writeResult(w, struct{}{}, err)
 }
 
 func (api *Deploys) serveLayers(w http.ResponseWriter, r *http.Request) {
 	answer, err := api.Deployer.ServeLayers(w, r)
-	if err != nil {
-		WriteError(w, httpStatusForError(err), err)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, answer)
+	writeResult(w, answer, err)
 }
 
 func (api *Deploys) serveUploads(w http.ResponseWriter, r *http.Request) {
 	answer, err := api.Deployer.ServeUploads(w, r, access.CallerKey(r))
-	if err != nil {
-		err = peercall.OrRestarts(r.Context(), err)
-		WriteError(w, httpStatusForError(err), err)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, answer)
+	writeResult(w, answer, peercall.OrRestarts(r.Context(), err))
 }

@@ -19,12 +19,17 @@ func jsonHandler(f func(*http.Request) (any, error)) http.HandlerFunc {
 		in := *r
 		in.Body = io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(peercall.StallTime)))
 		v, err := f(&in)
-		if err = peercall.OrRestarts(r.Context(), err); err != nil {
-			WriteError(w, httpStatusForError(err), err)
-			return
-		}
-		peercall.WriteJSON(w, http.StatusOK, v)
+		writeResult(w, v, peercall.OrRestarts(r.Context(), err))
 	}
+}
+
+// writeResult responds with err if it is not nil, and otherwise with result as JSON.
+func writeResult(w http.ResponseWriter, result any, err error) {
+	if err != nil {
+		WriteError(w, httpStatusForError(err), err)
+		return
+	}
+	peercall.WriteJSON(w, http.StatusOK, result)
 }
 
 // httpStatusForError maps an error to an HTTP status code.

@@ -67,11 +67,7 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
-	if err := api.restoreItem(w, r, fn); err != nil {
-		WriteError(w, httpStatusForError(err), err)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, struct{}{})
+	writeResult(w, struct{}{}, api.restoreItem(w, r, fn))
 }
 
 func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {

@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -45,14 +44,14 @@ func (api *Deploys) serveMissingRules(r *http.Request) (any, error) {
 // readManifestFor reads a manifest for the function in the path. Its names select the secrets, also those of all previews,
 // so they must be the ones that a deploy would accept.
 func (api *Deploys) readManifestFor(r *http.Request) (*perigee.Manifest, error) {
-	var m perigee.Manifest
-	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, MaxManifestBytes)).Decode(&m); err != nil {
-		return nil, fmt.Errorf("read the manifest: %w", err)
+	m, err := readManifest(r)
+	if err != nil {
+		return nil, err
 	}
 	if function := r.PathValue("function"); m.Name != function {
 		return nil, fmt.Errorf("the manifest is for %.80q, not for %.80q", m.Name, function)
 	}
-	return &m, deploy.CheckManifest(&m, api.View().Desired.Regions)
+	return m, deploy.CheckManifest(m, api.View().Desired.Regions)
 }
 
 // secretReaders returns some nodes that can answer, beginning with this one.

@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"time"
@@ -44,11 +43,11 @@ func (api *Restores) serveStateReplace(w http.ResponseWriter, r *http.Request) {
 func (api *Restores) serveStateCopy(w http.ResponseWriter, r *http.Request) {
 	source := r.PathValue("function")
 	respondEventually(w, func() (any, error) {
-		var m perigee.Manifest
-		if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, MaxManifestBytes)).Decode(&m); err != nil {
-			return nil, fmt.Errorf("read the manifest: %w", err)
+		m, err := readManifest(r)
+		if err != nil {
+			return nil, err
 		}
-		if err := deploy.CheckManifest(&m, api.View().Desired.Regions); err != nil {
+		if err := deploy.CheckManifest(m, api.View().Desired.Regions); err != nil {
 			return nil, err
 		}
 		if err := api.Access.ForRequest(r)(m.Name); err != nil {
@@ -57,7 +56,7 @@ func (api *Restores) serveStateCopy(w http.ResponseWriter, r *http.Request) {
 		if p, known := api.Gossip.Person(access.CallerKey(r)); known && !p.Scope.AllowsPlacement(&m.Placement) {
 			return nil, fmt.Errorf("this key may place functions only within %q: narrow the preview's placement", p.Scope.Placements)
 		}
-		copied, err := api.State.CopyToPreview(r.Context(), source, &m)
+		copied, err := api.State.CopyToPreview(r.Context(), source, m)
 		if err != nil {
 			return nil, err
 		}
@@ -70,11 +69,7 @@ func (api *Restores) serveStateCopy(w http.ResponseWriter, r *http.Request) {
 func respondEventually(w http.ResponseWriter, work func() (any, error)) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	result, err := work()
-	if err != nil {
-		WriteError(w, httpStatusForError(err), err)
-		return
-	}
-	peercall.WriteJSON(w, http.StatusOK, result)
+	writeResult(w, result, err)
 }
 
 // forRevision returns the context that reserves restored data for the revision that a request names, if any.
