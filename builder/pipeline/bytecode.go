@@ -136,5 +136,6 @@ func compilePythonBatch(ctx context.Context, r *runtime.Runtime, texts map[strin
 	if w.Status != http.StatusOK {
 		return nil, fmt.Errorf("the Python bytecode compiler responded with status %d", w.Status)
 	}
-	return code, json.Unmarshal(w.Body, &code)
+	err = json.Unmarshal(w.Body, &code)
+	return code, err
 }

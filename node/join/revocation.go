@@ -157,7 +157,8 @@ func (s *RevocationCheck) queryPeer(ctx context.Context, addr string) (reply mem
 		return reply, err
 	}
 	defer session.close()
-	return reply, session.postSigned(ctx, "/standing", s.membership.Identity.Key(), nil, membershipRequest{Chain: s.membership.Identity.Chain()}, &reply)
+	err = session.postSigned(ctx, "/standing", s.membership.Identity.Key(), nil, membershipRequest{Chain: s.membership.Identity.Chain()}, &reply)
+	return reply, err
 }
 
 // checkClusterRestored returns ErrSuperseded if the node at addr belongs to a later epoch of this cluster that a known

@@ -49,7 +49,8 @@ func (s *Service) Replication(ctx context.Context, key Key) (Replication, error)
 	if err != nil {
 		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, key, err)
 	}
-	return r, json.Unmarshal(body, &r)
+	err = json.Unmarshal(body, &r)
+	return r, err
 }
 
 func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

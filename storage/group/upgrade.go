@@ -129,7 +129,8 @@ func (s *Service) listenForOtherProcess() *http.Server {
 	}
 	peers := http.NewServeMux()
 	s.handlePeers(peers, func(r *http.Request) (peer perigee.NodeClaims, ok bool) {
-		return peer, json.Unmarshal([]byte(r.Header.Get(headerPeer)), &peer) == nil
+		err := json.Unmarshal([]byte(r.Header.Get(headerPeer)), &peer)
+		return peer, err == nil
 	})
 	guests := http.NewServeMux()
 	for _, k := range s.kinds {

@@ -165,7 +165,8 @@ func (s *Service) CountMessages(ctx context.Context, function string) (counts ma
 	if err != nil {
 		return nil, err
 	}
-	return counts, json.Unmarshal(body, &counts)
+	err = json.Unmarshal(body, &counts)
+	return counts, err
 }
 
 // MessageError is the primary's refusal of a request about messages.
