@@ -74,7 +74,7 @@ func (n *Node) meterStorage(ctx context.Context) error {
 
 // recordStorageUsage records bucket storage for the given duration, under the live revision and with no caller. Standby
 // copies are not billed.
-func (n *Node) recordStorageUsage(kept []kv.Kept, held time.Duration, now time.Time) {
+func (n *Node) recordStorageUsage(kept []perigee.KeptStore, held time.Duration, now time.Time) {
 	functions := n.View().Desired.Functions
 	for i := range kept {
 		k := &kept[i]

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -11,7 +12,7 @@ import (
 func TestStorageUsageCountsPrimaryButNotOtherReplicas(t *testing.T) {
 	t.Parallel()
 	n := newSingle(t)
-	kept := []kv.Kept{
+	kept := []perigee.KeptStore{
 		{Function: "f", Role: kv.KeptPrimary, Bytes: 3 << 20}, {Function: "f", Role: kv.KeptPrimary, Bytes: 1 << 20},
 		{Function: "f", Role: kv.KeptCopy, Bytes: 1 << 30}, {Function: "f", Role: kv.KeptRead, Bytes: 1 << 30},
 	}

@@ -34,7 +34,7 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 		}
 		primary, remote = f.Member(h.Node), f.Member(h.Standby)
 		r, err := node.GroupsOf(primary.Node()).Replication(t.Context(), group.KeyNamed("shop"))
-		if err != nil || r.Guarantee != group.GuaranteeMajority || r.Changing || remote == nil {
+		if err != nil || r.Guarantee != perigee.GuaranteeMajority || r.Changing || remote == nil {
 			return errors.Join(err, errors.New("the replicas are changing"))
 		}
 		return nil

@@ -125,13 +125,13 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 
 		size, limit := m.bucketBytes, m.bucketLimit
 		switch b.Kind {
-		case kv.KindSQL:
+		case perigee.KindSQL:
 			size, limit = m.sqlBytes, m.sqlLimit
 			gauge(m.sqlHistory, float64(b.HistoryBytes), id[:2]...)
-		case kv.KindBlob:
+		case perigee.KindBlob:
 			size, limit = m.blobBytes, m.blobLimit
 			gauge(m.blobObjects, float64(b.Keys), id[:2]...)
-		case kv.KindObjects:
+		case perigee.KindObjects:
 			size, b.Limits.Size = m.objectBytes, 0 // a limit applies to each object
 			gauge(m.objectsStored, float64(b.Keys), id[:2]...)
 		default:
@@ -226,13 +226,13 @@ func newStorageRequestMetrics(reg prometheus.Registerer, count prometheus.Counte
 }
 
 // sumCells returns the stores that this node leads, with one entry for a namespace that is in several of its cells.
-func sumCells(kept []kv.Kept) (stores []kv.Kept) {
+func sumCells(kept []perigee.KeptStore) (stores []perigee.KeptStore) {
 	positions := map[[2]string]int{}
 	for _, k := range kept {
 		id := [2]string{k.Function, k.ID}
 		switch i, seen := positions[id]; {
 		case k.Role != kv.KeptPrimary:
-		case seen && k.Kind == kv.KindObjects:
+		case seen && k.Kind == perigee.KindObjects:
 			stores[i].Keys += k.Keys
 			stores[i].Bytes += k.Bytes
 		default:

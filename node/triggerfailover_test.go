@@ -75,7 +75,7 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 		}
 		primary, survivor = f.Member(h.Node), f.Member(h.Standby)
 		r, err := node.GroupsOf(primary.Node()).Replication(t.Context(), group.KeyNamed("shop"))
-		if err != nil || r.Guarantee != group.GuaranteeMajority || r.Changing || survivor == nil {
+		if err != nil || r.Guarantee != perigee.GuaranteeMajority || r.Changing || survivor == nil {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

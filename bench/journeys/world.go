@@ -22,7 +22,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -250,7 +249,7 @@ func (w *world) awaitVoters(ctx context.Context, function string) error {
 		if err != nil {
 			return err
 		}
-		if r == nil || r.Guarantee != group.GuaranteeMajority || r.Changing {
+		if r == nil || r.Guarantee != perigee.GuaranteeMajority || r.Changing {
 			changed = time.Now()
 		} else if len(w.joining) == 2 || time.Since(changed) > voterSettling { // three nodes leave no choice
 			return nil
@@ -259,7 +258,7 @@ func (w *world) awaitVoters(ctx context.Context, function string) error {
 	})
 }
 
-func (w *world) replication(ctx context.Context, function string) (*group.Replication, error) {
+func (w *world) replication(ctx context.Context, function string) (*perigee.Replication, error) {
 	return w.nodeIn("fra").Client.StateReplication(ctx, function)
 }
 

@@ -21,7 +21,6 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -123,7 +122,7 @@ func (c *agingCluster) deployWithData(ctx context.Context, name string, e perige
 
 	return await(ctx, func() error {
 		time.Sleep(200 * time.Millisecond) // faster polling would take most of the CPU time
-		if r, err := c.client.StateReplication(ctx, name); r == nil || r.Changing || r.Guarantee != group.GuaranteeMajority {
+		if r, err := c.client.StateReplication(ctx, name); r == nil || r.Changing || r.Guarantee != perigee.GuaranteeMajority {
 			return errors.Join(err, fmt.Errorf("%s does not have three voters: %v", name, r))
 		}
 		return c.client.put(ctx, name, "key")

@@ -20,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 var (
@@ -76,7 +75,7 @@ func (c *labCluster) start(ctx context.Context, l *lab.Lab, functions map[string
 	for name := range functions {
 		err := cluster.Until(ctx, 5*time.Minute, "three replicas of "+name, func() error {
 			r, err := c.primary.StateReplication(ctx, name)
-			if r == nil || r.Changing || r.Guarantee != group.GuaranteeMajority {
+			if r == nil || r.Changing || r.Guarantee != perigee.GuaranteeMajority {
 				return errors.Join(fmt.Errorf("the replication is %v", r), err)
 			}
 			return c.primary.MoveState(ctx, name, first.ID) // so that it stays there

@@ -12,7 +12,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // measureLatency sends one put at a time to the primary of three nodes with simulated distances.
@@ -38,7 +37,7 @@ func (b *bench) measureWrites(ctx context.Context, dir, prefix, manifest string,
 	first := c.Members()[0]
 	client := newClient(first.Dir)
 	if err := await(ctx, func() error {
-		if r, err := client.StateReplication(ctx, function); r == nil || r.Changing || r.Guarantee != group.GuaranteeMajority || r.Primary != first.ID() {
+		if r, err := client.StateReplication(ctx, function); r == nil || r.Changing || r.Guarantee != perigee.GuaranteeMajority || r.Primary != first.ID() {
 			return fmt.Errorf("%s is not the primary of three voters: %v, %w", first.ID(), r, err)
 		}
 		return nil

@@ -21,7 +21,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // objectOrigin is the server that the objects call. /wait returns once /waiting and then /answer have been requested.
@@ -175,7 +174,7 @@ func (s objectSession) awaitVoters() (primary *devcluster.Member, others []*devc
 		all, err := primary.Client().State(s.t.Context(), s.function)
 		s.check(err)
 		r := all.Primaries[s.function].Replication
-		return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m group.Replica) bool { return !m.Voter || !m.Current }) &&
+		return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m perigee.Replica) bool { return !m.Voter || !m.Current }) &&
 			!slices.ContainsFunc(v.Observed.ByID(), func(p *perigee.Peer) bool {
 				return p.Revisions[v.Desired.Functions[s.function].Live.ID] != perigee.Warm
 			})

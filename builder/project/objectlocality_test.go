@@ -71,7 +71,7 @@ func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
 	redeploy(`bindings = ["Room"]`, "deleted = true")
 	poll.Until(t, "the cell in Tokyo has retired the class", func() bool {
 		all, _ := tok.Client().State(t.Context(), s.function)
-		return slices.ContainsFunc(all.Objects, func(k kv.Kept) bool {
+		return slices.ContainsFunc(all.Objects, func(k perigee.KeptStore) bool {
 			return k.Bucket == "Room" && k.Cell > 0 && k.Node == tok.ID() && !k.Until.IsZero()
 		})
 	})
@@ -90,7 +90,7 @@ func (s localitySession) awaitObjectOn(m *devcluster.Member, class string) {
 	s.t.Helper()
 	poll.Until(s.t, "a "+class+" is on "+string(m.ID()), func() bool {
 		all, _ := m.Client().State(s.t.Context(), s.function)
-		return slices.ContainsFunc(all.Objects, func(k kv.Kept) bool {
+		return slices.ContainsFunc(all.Objects, func(k perigee.KeptStore) bool {
 			return k.Bucket == class && k.Node == m.ID() && k.Role == kv.KeptPrimary && k.Keys > 0
 		})
 	})

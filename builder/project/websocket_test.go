@@ -30,7 +30,6 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	hostsocket "github.com/perigee-edge/perigee/runtime/host/websocket"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func webSocketServers(t *testing.T, origin string) files {
@@ -157,7 +156,7 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 			all, err := first.Client().State(s.t.Context(), "node")
 			s.check(err)
 			r := all.Primaries["node"].Replication
-			return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m group.Replica) bool { return !m.Voter || !m.Current })
+			return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m perigee.Replica) bool { return !m.Voter || !m.Current })
 		})
 		poll.Until(s.t, "the code on every voter, although the plan has two replicas", func() bool {
 			v := first.View()

@@ -29,7 +29,7 @@ import (
 
 func newBlob(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("blob", "Manage the files in blob stores",
-		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newDrop(t, kv.KindBlob, "STORE"),
+		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newDrop(t, perigee.KindBlob, "STORE"),
 		newBlobMove(t), newBlobSign(t), newBlobRevokeURLs(t), newBlobProxy(t))
 }
 
@@ -93,7 +93,7 @@ func (t *clusterTarget) listBlobStores(cmd *cobra.Command, function string) erro
 	if err != nil {
 		return err
 	}
-	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
+	list, out := []perigee.KeptStore{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
 	out.EmptyMessage = "no blob stores on the running nodes"
 	for _, k := range s.Blobs {
 		if k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved {

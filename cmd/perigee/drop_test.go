@@ -4,11 +4,12 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestRemovalWarningListsStoresWithoutAPrimary(t *testing.T) {
-	all := []kv.Kept{
+	all := []perigee.KeptStore{
 		{Bucket: "led", Node: "a", Role: kv.KeptCopy},
 		{Bucket: "led", Node: "b", Role: kv.KeptPrimary},
 		{Bucket: "electing", Node: "a", Role: kv.KeptCopy},

@@ -19,7 +19,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func newExplain(t *clusterTarget) *cobra.Command {
@@ -113,11 +112,11 @@ func explainState(w io.Writer, function string, h *admin.StatePrimary) {
 }
 
 // replicaChoices explains how the nodes are chosen under each guarantee.
-var replicaChoices = map[group.Guarantee]string{
-	group.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
-	group.GuaranteeStandby:  "Only two allowed nodes are available.",
-	group.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
-	group.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
+var replicaChoices = map[perigee.Guarantee]string{
+	perigee.GuaranteeMajority: "The replicas are the nearest allowed nodes that satisfy survive.",
+	perigee.GuaranteeStandby:  "Only two allowed nodes are available.",
+	perigee.GuaranteeAsync:    "Replication is asynchronous. For automatic failover on three nodes, set replication = \"sync\" in the manifest.",
+	perigee.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
 func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin.Routes) error {

@@ -11,13 +11,13 @@ import (
 )
 
 func TestNewHardRuleNamesDataOnExcludedNodes(t *testing.T) {
-	aside := func(node perigee.NodeID, cell uint16) kv.Kept {
-		return kv.Kept{Function: "shop", Cell: cell, Node: node, Role: kv.KeptAside, Copy: "x"}
+	aside := func(node perigee.NodeID, cell uint16) perigee.KeptStore {
+		return perigee.KeptStore{Function: "shop", Cell: cell, Node: node, Role: kv.KeptAside, Copy: "x"}
 	}
 	s := admin.State{
-		Buckets:   []kv.Kept{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: kv.KeptCopy}},
-		Databases: []kv.Kept{aside("wdc-1", 0)},
-		Objects:   []kv.Kept{aside("wdc-1", 2)},
+		Buckets:   []perigee.KeptStore{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: kv.KeptCopy}},
+		Databases: []perigee.KeptStore{aside("wdc-1", 0)},
+		Objects:   []perigee.KeptStore{aside("wdc-1", 2)},
 		Primaries: map[string]admin.StatePrimary{"shop": {}},
 		Missing:   map[perigee.NodeID]string{"syd-1": "dead", "fra-2": "dead"},
 	}

@@ -147,7 +147,7 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	list, out := []kv.Kept{}, display.NewTable("FUNCTION", "NAMESPACE", "NODE", "ROLE", "OBJECTS", "SIZE")
+	list, out := []perigee.KeptStore{}, display.NewTable("FUNCTION", "NAMESPACE", "NODE", "ROLE", "OBJECTS", "SIZE")
 	out.EmptyMessage = "no stored objects on the running nodes"
 	for _, k := range s.Objects {
 		if k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved {

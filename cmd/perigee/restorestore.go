@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
@@ -31,7 +32,7 @@ func (r *restoreCommand) restoreStore(cmd *cobra.Command, c restoreTarget, sourc
 	if c.Admin, err = r.target.allowedNode(cmd.Context(), c.Admin, r.function); err != nil {
 		return err
 	}
-	if o.Kind == kv.KindSQL {
+	if o.Kind == perigee.KindSQL {
 		return r.restoreDatabase(cmd, c, source, o)
 	}
 	return r.restoreItems(cmd, c, source, o)
@@ -72,7 +73,7 @@ func (r *restoreCommand) restoreItems(cmd *cobra.Command, c restoreTarget, sourc
 		}
 	}
 	name, hint := o.Name, ""
-	if o.Kind == kv.KindBlob {
+	if o.Kind == perigee.KindBlob {
 		name = blobPrefix + name
 	}
 	undo, confirm := fmt.Sprintf("perigee state import %s %s < %s", r.function, suggest.Quote(name), suggest.Quote(absolutePath(o.UndoPath))), c.Confirm

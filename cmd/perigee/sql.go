@@ -19,7 +19,7 @@ import (
 )
 
 func newSQL(t *clusterTarget) *cobra.Command {
-	drop := newDrop(t, kv.KindSQL, "DATABASE")
+	drop := newDrop(t, perigee.KindSQL, "DATABASE")
 	drop.Aliases = append([]string{"rm"}, commandAliases["rm"]...)
 
 	return newCommandGroup("sql", "Manage SQL databases",
@@ -48,7 +48,7 @@ func newSQLLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, out := []kv.Kept{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
+			list, out := []perigee.KeptStore{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
 			out.EmptyMessage = "no databases on the running nodes"
 			for _, k := range s.Databases {
 				if k.Role != kv.KeptPrimary && k.Role != kv.KeptRemoved {

@@ -122,14 +122,14 @@ func printStateProblems(stderr io.Writer, s admin.State) {
 }
 
 // storeTable lists databases, blob stores or namespaces. It returns nil if there are none.
-func storeTable(list []kv.Kept, name, detail string) *display.Table {
+func storeTable(list []perigee.KeptStore, name, detail string) *display.Table {
 	if len(list) == 0 {
 		return nil
 	}
 	out := display.NewTable("FUNCTION", name, "NODE", "ROLE", detail, "SIZE", "SINCE", "ID")
 	for _, k := range list {
 		detail, size := strconv.Itoa(k.Keys), formatStoreSize(k)
-		if k.Kind == kv.KindSQL {
+		if k.Kind == perigee.KindSQL {
 			detail = display.Size(perigee.Bytes(k.HistoryBytes))
 		} else if k.Location != "" {
 			detail = "-"
@@ -139,7 +139,7 @@ func storeTable(list []kv.Kept, name, detail string) *display.Table {
 	return out
 }
 
-func formatStoreSize(k kv.Kept) string {
+func formatStoreSize(k perigee.KeptStore) string {
 	switch size := display.Size(perigee.Bytes(k.Bytes)); {
 	case k.Location != "":
 		return "in " + k.Location
@@ -179,7 +179,7 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 }
 
 // formatObjectNodes says where the objects of a namespace run.
-func formatObjectNodes(s admin.State, total kv.Kept) string {
+func formatObjectNodes(s admin.State, total perigee.KeptStore) string {
 	byNode, unavailable := map[perigee.NodeID]int{}, total.Keys
 	for _, k := range s.Objects {
 		if k.Bucket == total.Bucket && k.Role == kv.KeptPrimary && k.Keys > 0 {
@@ -200,7 +200,7 @@ func formatObjectNodes(s admin.State, total kv.Kept) string {
 }
 
 // formatBucketRole translates a role into the terms of the documentation. The JSON values are older and cannot change.
-func formatBucketRole(k kv.Kept) string {
+func formatBucketRole(k perigee.KeptStore) string {
 	role := k.Role
 	switch role {
 	case kv.KeptPrimary:

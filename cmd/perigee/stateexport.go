@@ -90,7 +90,7 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 
 // cellOfAsideID returns the cell of the set-aside namespace that --id names, or 0. Unlike the IDs of replicas, such an ID differs
 // between cells.
-func cellOfAsideID(namespaces []kv.Kept, id string) uint16 {
+func cellOfAsideID(namespaces []perigee.KeptStore, id string) uint16 {
 	for _, k := range namespaces {
 		if k.Role == kv.KeptAside && (id == k.ID || id == string(k.Node)+"/"+k.ID) {
 			return k.Cell
@@ -101,8 +101,8 @@ func cellOfAsideID(namespaces []kv.Kept, id string) uint16 {
 
 // namesNamespace reports whether a name is that of a namespace. Other kinds of store take precedence.
 func namesNamespace(s admin.State, name string) bool {
-	named := func(k kv.Kept) bool { return k.Bucket == name }
-	inUse := func(k kv.Kept) bool { return named(k) && k.Role != kv.KeptAside }
+	named := func(k perigee.KeptStore) bool { return k.Bucket == name }
+	inUse := func(k perigee.KeptStore) bool { return named(k) && k.Role != kv.KeptAside }
 	return slices.ContainsFunc(s.Objects, named) && !slices.ContainsFunc(slices.Concat(s.Buckets, s.Databases, s.Blobs), inUse)
 }
 
@@ -131,38 +131,38 @@ func (t *clusterTarget) exportObjects(cmd *cobra.Command, p *admin.UserClient, e
 }
 
 // findBucket returns the bucket to export. Like a function's request, it waits for a failover that is in progress.
-func findBucket(ctx context.Context, p *admin.UserClient, key group.Key, bucket, id string) (kv.Kept, error) {
+func findBucket(ctx context.Context, p *admin.UserClient, key group.Key, bucket, id string) (perigee.KeptStore, error) {
 	function := key.Function
 	for deadline := time.Now().Add(2 * settleTimeout); ; time.Sleep(settlePoll) {
 		s, err := p.State(ctx, function)
 		if err != nil {
-			return kv.Kept{}, err
+			return perigee.KeptStore{}, err
 		}
 		h := s.Groups()[key.String()]
 		all := slices.Concat(s.Objects, s.Blobs, s.Databases, s.Buckets) // selectBucket takes the last one if names are equal
-		all = slices.DeleteFunc(all, func(k kv.Kept) bool { return k.Cell != key.Cell })
+		all = slices.DeleteFunc(all, func(k perigee.KeptStore) bool { return k.Cell != key.Cell })
 		candidates, plainID, err := narrowToNode(all, bucket, id)
 		if err != nil {
-			return kv.Kept{}, err
+			return perigee.KeptStore{}, err
 		}
 		if k, ok := selectBucket(candidates, primaryOf(h), bucket, plainID); ok {
 			return k, nil
 		}
-		i := slices.IndexFunc(all, func(k kv.Kept) bool { return k.Bucket == bucket && k.Role == kv.KeptCopy })
+		i := slices.IndexFunc(all, func(k perigee.KeptStore) bool { return k.Bucket == bucket && k.Role == kv.KeptCopy })
 		switch {
 		case id != "" || i < 0:
-			return kv.Kept{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
+			return perigee.KeptStore{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
 		case !hasMajority(h.Replication) || time.Now().After(deadline):
-			return kv.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", key, all[i].ID)
+			return perigee.KeptStore{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", key, all[i].ID)
 		}
 	}
 }
 
 // narrowToNode resolves an ID of the form NODE/ID to that node's entries and the plain ID. It rejects a plain ID that
 // matches set-aside copies on several nodes, because their contents may differ.
-func narrowToNode(buckets []kv.Kept, bucket, id string) (_ []kv.Kept, plainID string, _ error) {
+func narrowToNode(buckets []perigee.KeptStore, bucket, id string) (_ []perigee.KeptStore, plainID string, _ error) {
 	if at, plainID, ok := strings.Cut(id, "/"); ok {
-		return slices.DeleteFunc(slices.Clone(buckets), func(k kv.Kept) bool { return string(k.Node) != at || k.ID != plainID }), plainID, nil
+		return slices.DeleteFunc(slices.Clone(buckets), func(k perigee.KeptStore) bool { return string(k.Node) != at || k.ID != plainID }), plainID, nil
 	}
 	var nodes []perigee.NodeID
 	for _, k := range buckets {
@@ -177,7 +177,7 @@ func narrowToNode(buckets []kv.Kept, bucket, id string) (_ []kv.Kept, plainID st
 }
 
 // selectBucket returns the entry with an ID, or the one that the function uses if id is "".
-func selectBucket(buckets []kv.Kept, primary perigee.NodeID, bucket, id string) (found kv.Kept, ok bool) {
+func selectBucket(buckets []perigee.KeptStore, primary perigee.NodeID, bucket, id string) (found perigee.KeptStore, ok bool) {
 	for _, k := range buckets {
 		inUse := k.Node == primary && (k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved)
 		switch {

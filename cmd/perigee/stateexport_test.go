@@ -3,11 +3,12 @@ package main
 import (
 	"testing"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestSetAsideIDSelectsItsCell(t *testing.T) {
-	namespaces := []kv.Kept{
+	namespaces := []perigee.KeptStore{
 		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: kv.KeptPrimary},
 		{Cell: 2, Node: "syd-1", ID: "objects:Room@x", Role: kv.KeptAside},
 	}

@@ -70,7 +70,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// findStore returns the kv.Kept.Kind and the stored name for either name of a store. If it is declared twice, it chooses
+// findStore returns the perigee.KeptStore.Kind and the stored name for either name of a store. If it is declared twice, it chooses
 // as `perigee state export` does.
 func findStore(m *perigee.Manifest, name string) (kind, stored string) {
 	for _, s := range manifest.Stores(m) {
@@ -122,14 +122,14 @@ func (i *stateImport) selectStore(cmd *cobra.Command, fn *perigee.Function) erro
 		i.live, i.name = perigee.Manifest{Blobs: i.live.Blobs}, name
 	}
 	i.kind, i.stored = findStore(&i.live, i.name)
-	if i.kind == kv.KindSQL {
+	if i.kind == perigee.KindSQL {
 		return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", i.name, i.function)
 	}
-	if workflow, ok := perigee.WorkflowOfClass(i.stored); ok && i.kind == kv.KindObjects {
+	if workflow, ok := perigee.WorkflowOfClass(i.stored); ok && i.kind == perigee.KindObjects {
 		return fmt.Errorf("the instances of the Workflow %s cannot be imported, because they would repeat the effects of the originals: "+
 			"start new ones with `perigee workflow run`, or use `perigee restore --function %s`", workflow, i.function)
 	}
-	if namespace, ok := manifest.NamespaceOf(&i.live, i.stored); ok && i.kind == kv.KindObjects {
+	if namespace, ok := manifest.NamespaceOf(&i.live, i.stored); ok && i.kind == perigee.KindObjects {
 		i.stored = namespace
 	}
 	return i.announceOverwriting(cmd, fn)
@@ -142,7 +142,7 @@ func (i *stateImport) announceOverwriting(cmd *cobra.Command, fn *perigee.Functi
 	if i.undoPath != "" || (found && !k.HasData()) {
 		return nil
 	}
-	confined := i.kind == kv.KindObjects && len(remote.CellJurisdictions(i.present, i.function)) > 0
+	confined := i.kind == perigee.KindObjects && len(remote.CellJurisdictions(i.present, i.function)) > 0
 	if !confined && !cmd.Flags().Changed("undo-file") && display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
 		if i.undoPath, err = defaultUndoPath(fn, i.kind, i.stored, time.Now()); err != nil {
 			return undoFileError(err)
@@ -198,7 +198,7 @@ func (i *stateImport) importArchive(cmd *cobra.Command) (err error) {
 	transfer := show.StartTransfer("sending the objects", 0)
 
 	var n int
-	if i.kind == kv.KindObjects {
+	if i.kind == perigee.KindObjects {
 		n, err = i.objects(cmd.Context(), transfer).Import(cmd.InOrStdin())
 	} else {
 		send := func(r *http.Request) (*http.Response, error) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // cellPromotions holds the planned or finished promotions of a function's further cells, by their names.
@@ -26,7 +25,7 @@ func cellsWithoutMajority(s admin.State, function string) (names []string) {
 	return names
 }
 
-func canElectPrimary(r *group.Replication) bool {
+func canElectPrimary(r *perigee.Replication) bool {
 	if r == nil {
 		return false
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -27,7 +26,7 @@ const (
 
 // awaitReplication returns the replication of a function's state once it reflects the live revision, or when the time
 // is up, in which case Changing is set.
-func awaitReplication(ctx context.Context, p *admin.UserClient, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *group.Replication, err error) {
+func awaitReplication(ctx context.Context, p *admin.UserClient, live *perigee.Revision, wait time.Duration, show *display.Progress) (r *perigee.Replication, err error) {
 	defer show.ClearPending()
 	ctx, cancel := context.WithTimeout(ctx, wait+2*time.Second) // the primary may be unreachable
 	defer cancel()
@@ -72,9 +71,9 @@ func (t *clusterTarget) reportReplication(cmd *cobra.Command, p *admin.UserClien
 }
 
 // excludedStateReplicas lists the replicas on nodes that a plan's hard rules exclude. r may be nil.
-func excludedStateReplicas(r *group.Replication, verdicts []placement.Verdict) (ids []perigee.NodeID) {
+func excludedStateReplicas(r *perigee.Replication, verdicts []placement.Verdict) (ids []perigee.NodeID) {
 	for _, v := range verdicts {
-		if r != nil && v.Reason == placement.ReasonNotAllowed && slices.ContainsFunc(r.Replicas, func(c group.Replica) bool { return c.Node == v.Node }) {
+		if r != nil && v.Reason == placement.ReasonNotAllowed && slices.ContainsFunc(r.Replicas, func(c perigee.Replica) bool { return c.Node == v.Node }) {
 			ids = append(ids, v.Node)
 		}
 	}
@@ -82,7 +81,7 @@ func excludedStateReplicas(r *group.Replication, verdicts []placement.Verdict) (
 }
 
 // printReplication explains the guarantee that holds for a function's state.
-func printReplication(w io.Writer, function string, r *group.Replication) {
+func printReplication(w io.Writer, function string, r *perigee.Replication) {
 	fmt.Fprintf(w, "state: %s\n", r)
 	if r.Changing {
 		fmt.Fprintf(w, "  its replicas are still being copied or rearranged, so this may change: perigee state ls %s\n", function)
@@ -128,9 +127,9 @@ func replicationTable(primaries map[string]admin.StatePrimary) (out *display.Tab
 			latency += " + " + display.MillisRounded(max(time.Duration(r.WriteLatency), 100*time.Microsecond))
 		}
 		switch r.Guarantee {
-		case group.GuaranteeMajority:
+		case perigee.GuaranteeMajority:
 			failover = "automatic"
-		case group.GuaranteeSingle:
+		case perigee.GuaranteeSingle:
 			failover = "none"
 		}
 
@@ -194,7 +193,7 @@ func primaryOf(h admin.StatePrimary) perigee.NodeID {
 }
 
 // hasMajority reports whether enough voters are working to elect a primary. r may be nil.
-func hasMajority(r *group.Replication) bool {
+func hasMajority(r *perigee.Replication) bool {
 	if r == nil {
 		return false
 	}
@@ -278,7 +277,7 @@ func removedFunctions(ctx context.Context, p *admin.UserClient) func(name string
 
 // canHandOver reports whether a node is a primary whose drain makes its standby take over. If the operator has
 // chosen the primary, the operator chooses its successor too. r may be nil.
-func canHandOver(r *group.Replication, id perigee.NodeID) bool {
+func canHandOver(r *perigee.Replication, id perigee.NodeID) bool {
 	return r != nil && r.Primary == id && r.Chooser != "operator" && !r.Changing &&
 		len(r.Replicas) == 2 && r.Replicas[0].Current && r.Replicas[1].Current
 }

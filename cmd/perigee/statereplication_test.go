@@ -11,20 +11,19 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
-	voter := func(id perigee.NodeID, current bool) group.Replica {
-		return group.Replica{Node: id, Voter: true, Current: current}
+	voter := func(id perigee.NodeID, current bool) perigee.Replica {
+		return perigee.Replica{Node: id, Voter: true, Current: current}
 	}
-	replication := func(primary perigee.NodeID, replicas ...group.Replica) *group.Replication {
-		return &group.Replication{Primary: primary, Replicas: replicas}
+	replication := func(primary perigee.NodeID, replicas ...perigee.Replica) *perigee.Replication {
+		return &perigee.Replication{Primary: primary, Replicas: replicas}
 	}
-	standby := group.Replica{Node: "b", Current: true}
+	standby := perigee.Replica{Node: "b", Current: true}
 	for name, c := range map[string]struct {
-		replication *group.Replication
+		replication *perigee.Replication
 		needed      string // the nodes that cannot be removed
 	}{
 		"healthy":             {replication("a", voter("a", true), voter("b", true), voter("c", true)), ""},
@@ -33,8 +32,8 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"lost majority":       {replication("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
 		"standby":             {replication("a", voter("a", true), standby), "a"},
 		"standby, no primary": {replication("", voter("a", false), standby), "ab"},
-		"standby is behind":   {replication("a", voter("a", true), group.Replica{Node: "b"}), "a"},
-		"fixed primary":       {&group.Replication{Primary: "a", Chooser: "operator", Replicas: []group.Replica{voter("a", true), standby}}, "a"},
+		"standby is behind":   {replication("a", voter("a", true), perigee.Replica{Node: "b"}), "a"},
+		"fixed primary":       {&perigee.Replication{Primary: "a", Chooser: "operator", Replicas: []perigee.Replica{voter("a", true), standby}}, "a"},
 		"only copy":           {replication("a", voter("a", true)), "a"},
 		"no running copy":     {nil, "a"},
 	} {
@@ -62,10 +61,10 @@ func (list stateOverTime) RoundTrip(*http.Request) (*http.Response, error) {
 // The replicas of an empty cell are deleted as their nodes hear that it has retired. A node that has not heard yet
 // lists them as lost.
 func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
-	lost := admin.StatePrimary{Trouble: "it has lost its majority", Replication: &group.Replication{Replicas: []group.Replica{
+	lost := admin.StatePrimary{Trouble: "it has lost its majority", Replication: &perigee.Replication{Replicas: []perigee.Replica{
 		{Node: "a", Voter: true}, {Node: "b", Voter: true}, {Node: "c", Voter: true, Current: true},
 	}}}
-	onlyStandby := admin.StatePrimary{Replication: &group.Replication{Replicas: []group.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
+	onlyStandby := admin.StatePrimary{Replication: &perigee.Replication{Replicas: []perigee.Replica{{Node: "a", Voter: true}, {Node: "b"}}}}
 	noCopy := admin.StatePrimary{Primary: perigee.Primary{Node: "a"}}
 	noReport := admin.StatePrimary{Primary: perigee.Primary{Node: "b"}, Trouble: "no copy is known"}
 	cell := func(h admin.StatePrimary) admin.State {
@@ -100,12 +99,12 @@ func TestNodeRemovalWaitsForNewsOfRetiredCell(t *testing.T) {
 }
 
 // removedShop is an admin API without functions, which still has the state of shop.
-type removedShop group.Replication
+type removedShop perigee.Replication
 
 func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 	var reply any = []admin.FunctionStatus{}
 	if req.URL.Path == "/v1/state" {
-		reply = admin.State{Primaries: map[string]admin.StatePrimary{"shop": {Replication: (*group.Replication)(&r)}}}
+		reply = admin.State{Primaries: map[string]admin.StatePrimary{"shop": {Replication: (*perigee.Replication)(&r)}}}
 	}
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(reply)
@@ -113,8 +112,8 @@ func (r removedShop) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
-	primary, standby := group.Replica{Node: "a", Voter: true, Current: true}, group.Replica{Node: "b", Current: true}
-	for _, replicas := range [][]group.Replica{{primary}, {primary, standby}} {
+	primary, standby := perigee.Replica{Node: "a", Voter: true, Current: true}, perigee.Replica{Node: "b", Current: true}
+	for _, replicas := range [][]perigee.Replica{{primary}, {primary, standby}} {
 		p := &admin.UserClient{Client: admin.NewClient(removedShop{Primary: "a", Replicas: replicas}, "b")}
 		if _, err := checkStateSurvives(t.Context(), p, "a", nil, true); err == nil || !strings.Contains(err.Error(), "perigee rm shop --data") {
 			t.Errorf("removing the primary of %d replicas: %v", len(replicas), err)
@@ -127,7 +126,7 @@ func TestDataOfRemovedFunctionStopsNodeRemovalBeforeTheDrain(t *testing.T) {
 
 // A deposed primary reports its bucket as the primary's until it notices the failover.
 func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
-	buckets := []kv.Kept{{Bucket: "carts", ID: "x", Node: "a", Role: kv.KeptPrimary}, {Bucket: "carts", ID: "x", Node: "b", Role: kv.KeptPrimary}}
+	buckets := []perigee.KeptStore{{Bucket: "carts", ID: "x", Node: "a", Role: kv.KeptPrimary}, {Bucket: "carts", ID: "x", Node: "b", Role: kv.KeptPrimary}}
 	for _, id := range []string{"", "x"} {
 		if k, _ := selectBucket(buckets, "b", "carts", id); k.Node != "b" {
 			t.Errorf("id %q: exported from %q", id, k.Node)
@@ -136,7 +135,7 @@ func TestExportSelectsBucketOfNewPrimaryAfterFailover(t *testing.T) {
 }
 
 func TestExportOfAmbiguousBucketIDAsksForNodeName(t *testing.T) {
-	buckets := []kv.Kept{
+	buckets := []perigee.KeptStore{
 		{Bucket: "carts", Node: "a", ID: "old", Role: kv.KeptAside},
 		{Bucket: "carts", Node: "b", ID: "old", Role: kv.KeptAside},
 		{Bucket: "carts", Node: "c", ID: "new", Role: kv.KeptPrimary},

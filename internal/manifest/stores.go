@@ -14,7 +14,7 @@ import (
 // StoreKind is a kind of store.
 type StoreKind struct {
 	Table     string // the table of the manifest
-	Listed    string // the value of kv.Kept.Kind
+	Listed    string // the value of perigee.KeptStore.Kind
 	Noun      string
 	OwnerKeys string // the keys that a function may set only for its own stores
 
@@ -47,7 +47,7 @@ func (s Store) String() string { return s.Kind.Noun + " " + s.Name }
 // IsOwn reports whether the declaring function keeps the store's data.
 func (s Store) IsOwn() bool { return s.Owner == "" && !s.Deleted }
 
-// ListedKind returns the kind for a value of kv.Kept.Kind.
+// ListedKind returns the kind for a value of perigee.KeptStore.Kind.
 func ListedKind(kind string) *StoreKind {
 	for _, k := range StoreKinds {
 		if k.Listed == kind {

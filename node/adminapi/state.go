@@ -40,7 +40,7 @@ type State struct {
 func (api *State) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
 	out := admin.State{
-		Buckets:   []kv.Kept{},
+		Buckets:   []perigee.KeptStore{},
 		Primaries: map[string]admin.StatePrimary{},
 		Cells:     map[string]admin.StateCell{},
 		Missing:   map[perigee.NodeID]string{},
@@ -59,11 +59,11 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			case checkAccess(k.Function) != nil:
 			case k.Kind == "":
 				out.Buckets = append(out.Buckets, k)
-			case k.Kind == kv.KindSQL:
+			case k.Kind == perigee.KindSQL:
 				out.Databases = append(out.Databases, k)
-			case k.Kind == kv.KindBlob:
+			case k.Kind == perigee.KindBlob:
 				out.Blobs = append(out.Blobs, k)
-			case k.Kind == kv.KindObjects:
+			case k.Kind == perigee.KindObjects:
 				out.Objects = append(out.Objects, k)
 			}
 		}
@@ -86,8 +86,8 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			}
 		}
 	}
-	for _, list := range [][]kv.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
-		slices.SortFunc(list, func(a, b kv.Kept) int {
+	for _, list := range [][]perigee.KeptStore{out.Buckets, out.Databases, out.Blobs, out.Objects} {
+		slices.SortFunc(list, func(a, b perigee.KeptStore) int {
 			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 		})
 	}
@@ -117,9 +117,9 @@ func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
 }
 
 // keptMethod lists the stores on a node. Package kv serves it.
-var keptMethod = peercall.Method[url.Values, []kv.Kept]{Route: "GET /state/kept", ShortForSuspects: true}
+var keptMethod = peercall.Method[url.Values, []perigee.KeptStore]{Route: "GET /state/kept", ShortForSuspects: true}
 
-func (api *State) localKept(_ context.Context, _ perigee.NodeClaims, q url.Values) ([]kv.Kept, error) {
+func (api *State) localKept(_ context.Context, _ perigee.NodeClaims, q url.Values) ([]perigee.KeptStore, error) {
 	return api.State.KeptOfAllKinds(q.Get("function"))
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // serveStateExport streams one node's copy of a store. Clients that know no cells name the primary's copy of a namespace when
@@ -19,7 +18,7 @@ import (
 func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
 	cell := r.URL.Query().Get("cell")
-	namespace, isNamespace := strings.CutPrefix(id, kv.KindObjects+":")
+	namespace, isNamespace := strings.CutPrefix(id, perigee.KindObjects+":")
 	inService := !strings.Contains(id, "@")
 	if isNamespace && (node == "-" || (cell == "" && inService && group.HasCells(api.View(), function))) {
 		api.exportObjects(w, r, function, namespace)

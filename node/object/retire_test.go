@@ -111,7 +111,7 @@ func TestRetiredCellAllowsAsyncAndItsIDsKeepWorking(t *testing.T) {
 		w.deploy("primary", perigee.ReplicationAsync)
 		poll.Until(w.t, "writes are asynchronous", func() bool {
 			r, _ := w.node("fra-1").cfg.Groups.Replication(w.t.Context(), group.Main("chat"))
-			return r.Guarantee == group.GuaranteeAsync
+			return r.Guarantee == perigee.GuaranteeAsync
 		})
 		issued := roomBornIn(1)
 		w.expect("fra-3", issued, "a", "fra")

@@ -15,27 +15,12 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// The admin API returns these, so the root package defines them.
-type (
-	Replication = perigee.Replication
-	Replica     = perigee.Replica
-	Guarantee   = perigee.Guarantee
-)
-
-// The guarantees, from the strongest to the weakest.
-const (
-	GuaranteeMajority = perigee.GuaranteeMajority
-	GuaranteeStandby  = perigee.GuaranteeStandby
-	GuaranteeAsync    = perigee.GuaranteeAsync
-	GuaranteeSingle   = perigee.GuaranteeSingle
-)
-
 // Replication asks the primary of a function's state how it is replicated.
-func (s *Service) Replication(ctx context.Context, key Key) (Replication, error) {
+func (s *Service) Replication(ctx context.Context, key Key) (perigee.Replication, error) {
 	v := s.cfg.View()
 	h, err := key.Primary(v)
 	if h == nil {
-		return Replication{}, err
+		return perigee.Replication{}, err
 	}
 	if IsLegacyPrimary(h) {
 		return legacyReplication(v, key.Function, h), nil
@@ -44,7 +29,7 @@ func (s *Service) Replication(ctx context.Context, key Key) (Replication, error)
 	if primary == s.cfg.Self.ID {
 		return s.localReplication(v, key)
 	}
-	var r Replication
+	var r perigee.Replication
 	body, err := RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+key.String(), nil)
 	if err != nil {
 		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, key, err)
@@ -62,11 +47,11 @@ func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http
 }
 
 // legacyReplication describes buckets that have not been converted yet. Nothing replicates them.
-func legacyReplication(v *perigee.View, function string, h *perigee.Primary) Replication {
-	r := Replication{
-		Guarantee: GuaranteeSingle,
+func legacyReplication(v *perigee.View, function string, h *perigee.Primary) perigee.Replication {
+	r := perigee.Replication{
+		Guarantee: perigee.GuaranteeSingle,
 		Primary:   h.Node,
-		Replicas:  []Replica{{Node: h.Node, Voter: true, Current: true}},
+		Replicas:  []perigee.Replica{{Node: h.Node, Voter: true, Current: true}},
 	}
 	if fn := v.Desired.Functions[function]; fn != nil {
 		r.Revision = fn.Live.ID
@@ -75,18 +60,18 @@ func legacyReplication(v *perigee.View, function string, h *perigee.Primary) Rep
 }
 
 // localReplication describes a group's members and the guarantee that they give to a write. Only the leader can answer.
-func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error) {
+func (s *Service) localReplication(v *perigee.View, key Key) (perigee.Replication, error) {
 	g := s.CellReplica(v, key)
 	if g == nil || !g.Status().IsLeader {
-		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
+		return perigee.Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}
 
 	status, self := g.Status(), s.cfg.Self
 	target := s.planWithMove(key, status) // planned afresh, so it may differ from the status.Target that the group works towards
-	r := Replication{
-		Guarantee: GuaranteeSingle,
+	r := perigee.Replication{
+		Guarantee: perigee.GuaranteeSingle,
 		Primary:   self.ID,
-		Replicas:  []Replica{{Node: self.ID, Voter: true, Current: true}},
+		Replicas:  []perigee.Replica{{Node: self.ID, Voter: true, Current: true}},
 	}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
 
@@ -99,7 +84,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 		if m.Node == self.ID {
 			continue
 		}
-		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
+		r.Replicas = append(r.Replicas, perigee.Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
 
 		// A silent member is not catching up, and neither is one with a full disk, which gets no entries.
 		catchingUp := !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
@@ -114,11 +99,11 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 
 	switch {
 	case status.Voters() > 1:
-		r.Guarantee = GuaranteeMajority
+		r.Guarantee = perigee.GuaranteeMajority
 	case len(r.Replicas) > 1 && target.WaitForLearner:
-		r.Guarantee = GuaranteeStandby
+		r.Guarantee = perigee.GuaranteeStandby
 	case len(r.Replicas) > 1:
-		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
+		r.Guarantee, r.WriteLatency = perigee.GuaranteeAsync, 0
 	}
 
 	r.Warning = replicationWarning(v, key, status, target)

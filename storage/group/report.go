@@ -43,25 +43,25 @@ func (r Report) replicasLike(key Key) map[string]LocalReplica {
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
 type LocalReplica struct {
-	Replication *Replication `json:"replication,omitempty"` // set only by the primary
-	Warning     string       `json:"warning,omitempty"`     // as in Service.Warnings
-	Lost        bool         `json:"lost,omitempty"`        // see Service.LostHere
+	Replication *perigee.Replication `json:"replication,omitempty"` // set only by the primary
+	Warning     string               `json:"warning,omitempty"`     // as in Service.Warnings
+	Lost        bool                 `json:"lost,omitempty"`        // see Service.LostHere
 
 	// The remaining fields are zero unless the node has a copy in the current format.
-	Group      uint64         `json:"group,omitempty"` // changes with every promotion or restore
-	Term       uint64         `json:"term,omitempty"`
-	Applied    uint64         `json:"applied,omitempty"`  // index of the last applied log entry
-	Confirmed  time.Time      `json:"confirmed,omitzero"` // when the copy was last known to be up to date
-	Members    []Replica      `json:"members,omitempty"`  // without Current
-	Async      bool           `json:"async,omitempty"`    // writes do not wait for another node
-	Leader     perigee.NodeID `json:"leader,omitempty"`
-	Leaderless bool           `json:"leaderless,omitempty"` // it has known no primary for longer than an election takes
-	Faulty     bool           `json:"faulty,omitempty"`     // it is damaged or cannot be written
-	Damaged    bool           `json:"damaged,omitempty"`
-	Outdated   bool           `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
-	Abstains   bool           `json:"abstains,omitempty"` // it is from an old copy of its disk, and does not vote until it has caught up
-	Origin     replica.Origin `json:"origin,omitzero"`
-	Restore    store.Restore  `json:"restore,omitzero"` // it is pending while the data is on hold
+	Group      uint64            `json:"group,omitempty"` // changes with every promotion or restore
+	Term       uint64            `json:"term,omitempty"`
+	Applied    uint64            `json:"applied,omitempty"`  // index of the last applied log entry
+	Confirmed  time.Time         `json:"confirmed,omitzero"` // when the copy was last known to be up to date
+	Members    []perigee.Replica `json:"members,omitempty"`  // without Current
+	Async      bool              `json:"async,omitempty"`    // writes do not wait for another node
+	Leader     perigee.NodeID    `json:"leader,omitempty"`
+	Leaderless bool              `json:"leaderless,omitempty"` // it has known no primary for longer than an election takes
+	Faulty     bool              `json:"faulty,omitempty"`     // it is damaged or cannot be written
+	Damaged    bool              `json:"damaged,omitempty"`
+	Outdated   bool              `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
+	Abstains   bool              `json:"abstains,omitempty"` // it is from an old copy of its disk, and does not vote until it has caught up
+	Origin     replica.Origin    `json:"origin,omitzero"`
+	Restore    store.Restore     `json:"restore,omitzero"` // it is pending while the data is on hold
 
 	// These are set only by the primary.
 	Full    []string     `json:"full,omitempty"`    // see Kind.Full
@@ -172,7 +172,7 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	r.Restore.Pending = s.OnHold(v, g) // the stored flag may still be set after the restore has taken effect
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
-		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
+		r.Members = append(r.Members, perigee.Replica{Node: m.Node, Voter: m.Voter})
 	}
 
 	// A leader that may have been replaced serves nothing, so it must not be reported as one.
@@ -222,7 +222,7 @@ func (s *Service) serveReport(r *http.Request, _ perigee.NodeClaims) (*http.Resp
 }
 
 // LegacyReplication describes state that is still in the format of an earlier release. It returns nil for other state.
-func LegacyReplication(v *perigee.View, function string) *Replication {
+func LegacyReplication(v *perigee.View, function string) *perigee.Replication {
 	if h := LatestPrimary(v, function); h != nil && IsLegacyPrimary(h) {
 		return new(legacyReplication(v, function, h))
 	}

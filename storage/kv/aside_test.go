@@ -15,7 +15,7 @@ import (
 func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 		w.cutOff("fra-1", true)
 		etag := w.want("fra-1", "PUT", key, "on fra-1", 204, "").Get("Etag")
 		w.must(w.service("ams-1").groups.Promote(ctx, group.KeyNamed(function), false))
@@ -51,7 +51,7 @@ func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) 
 func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
 		ctx := w.t.Context()
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 		w.refuseClaims.Store(true)
 		if err := w.service("fra-1").groups.Found(ctx, "other"); err == nil || must(w.service("fra-1").groups.Open()).Replicas.Group("other") != nil {
 			w.t.Errorf("Found = %v; want an error and no group", err)
@@ -60,7 +60,7 @@ func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 		w.warns("ams-1", "cannot announce")
 		w.refuseClaims.Store(false)
 		w.awaitPrimary("ams-1")
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 
 		w.refuseClaims.Store(true)
 		w.must(w.service("fra-1").groups.Promote(ctx, group.KeyNamed(function), true))
@@ -68,7 +68,7 @@ func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 		w.want("fra-1", "PUT", key, "two", 204, "")
 		w.refuseClaims.Store(false)
 		w.awaitPrimary("fra-1")
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 		w.want("ams-1", "GET", key, "", 200, "two")
 	})
 }
@@ -89,7 +89,7 @@ func (w *world) crashWithDamagedLog(id perigee.NodeID, value string) {
 }
 
 func TestDamagedLogOfPrimaryIsRecoveredFromPeers(t *testing.T) {
-	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
+	for guarantee, nodes := range map[perigee.Guarantee][]perigee.NodeID{perigee.GuaranteeStandby: {"fra-1", "ams-1"}, perigee.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		simulate(t, nodes, func(w *world) {
 			w.settled(guarantee)
 			w.want("fra-1", "PUT", key, "the second", 204, "")
@@ -111,9 +111,9 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-				if w.settled(group.GuaranteeStandby); c.async {
+				if w.settled(perigee.GuaranteeStandby); c.async {
 					w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-					w.settled(group.GuaranteeAsync)
+					w.settled(perigee.GuaranteeAsync)
 				}
 				w.cutOff("ams-1", true)
 				time.Sleep(10 * time.Second)
@@ -141,10 +141,10 @@ func TestStandbyThatIsBehindDoesNotReplaceDamagedPrimary(t *testing.T) {
 
 func TestStandbyThatMayBeBehindDoesNotReplaceDeletedPrimary(t *testing.T) {
 	for _, async := range []bool{false, true} {
-		simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
-			if w.settled(group.GuaranteeStandby); async {
+		simulate(t, smallestClusters[perigee.GuaranteeStandby], func(w *world) {
+			if w.settled(perigee.GuaranteeStandby); async {
 				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-				w.settled(group.GuaranteeAsync)
+				w.settled(perigee.GuaranteeAsync)
 			}
 			w.cutOff("ams-1", true)
 			w.want("fra-1", "PUT", key, "stored once", 204, "")
@@ -181,7 +181,7 @@ func TestDamagedLogOfOnlyCopyIsReported(t *testing.T) {
 
 func TestNodeWithDuplicateIdentityStopsLeadingAndReplicating(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.1:7443" })
 		w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 		w.want("ams-1", "PUT", key, "two", 204, "")

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 )
 
@@ -19,7 +18,7 @@ func batchOf(operations ...string) string {
 }
 
 func newBatchWorld(t *testing.T) *world {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) {
 		fn.Live.Manifest.State = map[string]perigee.Bucket{"cart": {}, "small": {Size: 1000}}
 		fn.Live.Manifest.On = []perigee.Trigger{{Queue: "jobs"}}

@@ -35,7 +35,7 @@ func (w *world) expectLastingPrimary(id perigee.NodeID, leads bool) {
 
 func TestNodeWithWrongClockDoesNotLead(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.judgeClock("fra-1", clustertime.Outvoted, -time.Hour)
 		w.expectLastingPrimary("fra-1", false)
 		if err := w.service("ams-1").groups.Move(w.t.Context(), group.KeyNamed(function), "fra-1"); err == nil || !strings.Contains(err.Error(), "clock of fra-1") {
@@ -53,7 +53,7 @@ func TestNodeWithWrongClockDoesNotLead(t *testing.T) {
 
 func TestOperatorDecidesBetweenTwoClocks(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 		w.judgeClock("fra-1", clustertime.Disputed, time.Hour)
 		w.expectLastingPrimary("fra-1", true) // although only it has reported the difference
 		w.judgeClock("ams-1", clustertime.Disputed, -time.Hour)

@@ -45,7 +45,7 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {History: 1}}, "fra-1", "ams-1", "par-1")
 	w.Claim(function, &perigee.Primary{Node: "fra-1", Number: 7, Standby: "ams-1", Since: time.Now()})
-	label := w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 7, Limits: nats.Limits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
+	label := w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 7, Limits: perigee.BucketLimits{History: 1}}, "a=0", "a=1", "gone=x", "b=2", "a=3", "gone")
 	w.writeLegacy("fra-1", nats.Info{Name: "cart", Number: 3, Role: legacy.RoleSetAside}, "a=lost a promotion")
 	w.writeLegacy("fra-1", nats.Info{Name: "dropped", Number: 7, Removed: time.Now().Unix()}, "a=undeclared")
 	w.writeLegacy("ams-1", nats.Info{Name: "cart", Number: 7, Role: "copy"}, "a=an outdated copy")
@@ -61,7 +61,7 @@ func TestLegacyBucketsConvertWithETagsIntact(t *testing.T) {
 	if changes := (&follower{w, "7-4-5-" + label}).read("fra-1", ""); changes != "a -gone b" {
 		t.Errorf("changes after an old mark: %q", changes)
 	}
-	w.settled(group.GuaranteeMajority)
+	w.settled(perigee.GuaranteeMajority)
 	w.legacyGone("fra-1")
 	w.legacyGone("ams-1")
 	if aside, removed := w.export("fra-1", KeptAside), w.export("fra-1", KeptRemoved); !strings.Contains(aside, "lost a promotion") || !strings.Contains(removed, "undeclared") {
@@ -197,7 +197,7 @@ func TestConvertedBucketsReplicateSynchronouslyWithoutTheKey(t *testing.T) {
 	w.run()
 
 	w.until("a primary", func() bool { return len(w.View().Desired.Primaries[function]) > 0 })
-	w.settled(group.GuaranteeMajority)
+	w.settled(perigee.GuaranteeMajority)
 	w.want("ams-1", "PUT", key, "acknowledged", 204, "")
 	if !groups.ReplicaOf(w.View(), function).Status().Settings.Async {
 		t.Fatal("the database does not have the mark")

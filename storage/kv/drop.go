@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
-// Drop deletes a store that its function no longer declares, before the retention period ends. kind is as in Kept. It
+// Drop deletes a store that its function no longer declares, before the retention period ends. kind is as in KeptStore. It
 // returns a description such as "bucket carts". Namespaces span cells, so package objectdb drops them.
 func (s *Service) Drop(ctx context.Context, function, kind, name string) (dropped string, err error) {
 	path := "/state/drop/" + function + "?" + url.Values{"kind": {kind}, "name": {name}}.Encode()
@@ -25,7 +25,7 @@ func (s *Service) serveDrop(r *http.Request, _ perigee.NodeClaims) (*http.Respon
 }
 
 func (s *Service) dropAtPrimary(ctx context.Context, function, kind, name string) error {
-	if kind == KindObjects {
+	if kind == perigee.KindObjects {
 		return group.Errorf(http.StatusBadRequest, "use `perigee objects drop` for Durable Objects")
 	}
 	if _, err := s.groups.AwaitStorage(ctx); err != nil {
@@ -40,7 +40,7 @@ func (s *Service) dropAtPrimary(ctx context.Context, function, kind, name string
 		return s.groups.StorageError(function, g, err)
 	}
 	stores := s.describe(function, summary, g.Status().Settings)
-	i := slices.IndexFunc(stores, func(k Kept) bool { return k.Kind == kind && k.Bucket == name })
+	i := slices.IndexFunc(stores, func(k perigee.KeptStore) bool { return k.Kind == kind && k.Bucket == name })
 	if i < 0 {
 		return group.Errorf(http.StatusNotFound, "the nodes have no %s of %s: `perigee state ls %[2]s` lists its stores", storeName{kind, name}, function)
 	}

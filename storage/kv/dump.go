@@ -43,10 +43,10 @@ type dumpHeader struct {
 }
 
 type dumpBucket struct {
-	Name    string      `json:"name"`
-	Limits  nats.Limits `json:"limits"`
-	Entries int         `json:"entries"`
-	Next    uint64      `json:"next"`
+	Name    string               `json:"name"`
+	Limits  perigee.BucketLimits `json:"limits"`
+	Entries int                  `json:"entries"`
+	Next    uint64               `json:"next"`
 }
 
 const dumpPartTimeout = time.Minute

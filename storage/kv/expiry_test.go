@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -69,7 +68,7 @@ func TestExpiredKeysAreHiddenAndSwept(t *testing.T) {
 }
 
 func TestTTLParameterSetsKeyExpiry(t *testing.T) {
-	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1")
+	w := newCluster(t, perigee.GuaranteeStandby, "fra-1", "ams-1")
 	expiry := func(key string) time.Duration {
 		at, ok := store.Expiry(w.want("ams-1", "GET", cartURL+key, "", 200, "").Get("Content-Type"))
 		if !ok {

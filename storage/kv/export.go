@@ -19,7 +19,7 @@ import (
 // exportBarrierWait is how long an export waits for its replica to confirm that it is current.
 const exportBarrierWait = time.Second
 
-// Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a Kept.ID, and the
+// Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a KeptStore.ID, and the
 // bucket may have any role. A SQL database is written as a SQLite file, and a blob store as a tar archive.
 func (s *Service) Export(function, id string, w io.Writer) error {
 	name, remote := strings.CutPrefix(id, nats.RemoteID(function, ""))

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
 
 func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeSingle], func(w *world) {
+	simulate(t, smallestClusters[perigee.GuaranteeSingle], func(w *world) {
 		s := w.service("fra-1")
 		for range 4 {
 			w.want("fra-1", "PUT", key, "two", 412, "", "If-None-Match", "*")

@@ -68,8 +68,8 @@ func (w *world) warns(id perigee.NodeID, text string) {
 
 // Requests from a member and from another node succeed throughout a failover, and the old primary serves nothing stale.
 func TestRequestsSucceedThroughoutFailover(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
-	if nodes := w.settled(group.GuaranteeMajority); slices.Contains(nodes, "mad-1") {
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	if nodes := w.settled(perigee.GuaranteeMajority); slices.Contains(nodes, "mad-1") {
 		t.Fatalf("the members %v are not the nearest nodes", nodes)
 	}
 	finish := w.count("ams-1", "mad-1")
@@ -88,7 +88,7 @@ func TestRequestsSucceedThroughoutFailover(t *testing.T) {
 }
 
 func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var swallowed atomic.Bool
 	swallow := func(r *http.Request) bool {
 		if r.Header.Get(group.HeaderRequestID) == "" || swallowed.Swap(true) {
@@ -108,7 +108,7 @@ func TestUnansweredRequestIsRetriedAfterElection(t *testing.T) {
 
 // A response that arrives just as the request is canceled may be incomplete, or report the cancellation itself.
 func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	var attempts atomic.Int64
 	delay := func(r *http.Request) bool {
 		if r.Header.Get(group.HeaderRequestID) != "" && attempts.Add(1) == 1 {
@@ -126,7 +126,7 @@ func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) 
 }
 
 func TestRetriedWriteAppliesOnce(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1")
 	w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
 		o.Nodes["ams-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("ams-1"), State: perigee.NodeAlive, Row: perigee.Row{Full: true}}
 	})
@@ -146,7 +146,7 @@ func TestRetriedWriteAppliesOnce(t *testing.T) {
 
 // With two nodes, failover is manual. Writes that only the old primary has are kept as diverged data.
 func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing.T) {
-	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, perigee.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.want("fra-1", "PUT", key, "acknowledged", 204, "")
 	w.cutOff("fra-1", true)
 	w.want("ams-1", "GET", key, "", 503, "is on fra-1")
@@ -169,7 +169,7 @@ func TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad(t *testing
 }
 
 func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.copied("par-1", "one")
 	id := group.IDOf(w.primaryClaim())
 	w.must(w.node["par-1"].groups.Promote(t.Context(), group.KeyNamed(function), false))
@@ -183,12 +183,12 @@ func TestPromotingSurvivorRestoresServiceAfterMajorityIsLost(t *testing.T) {
 	w.want("par-1", "PUT", cartURL+"b", "two", 204, "")
 	w.cutOff("fra-1", false)
 	w.cutOff("ams-1", false)
-	w.settled(group.GuaranteeMajority)
+	w.settled(perigee.GuaranteeMajority)
 	w.want("fra-1", "GET", key, "", 200, "one")
 }
 
 func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
-	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeAsync} {
+	for _, guarantee := range []perigee.Guarantee{perigee.GuaranteeMajority, perigee.GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, "fra-1", "ams-1", "par-1", "mad-1", "wdc-1")
 			finish := w.count("fra-1", "ams-1", "mad-1")
@@ -209,19 +209,19 @@ func TestPrimaryMovesWithoutLosingWrites(t *testing.T) {
 
 // The manifest changes the guarantee of existing state in both directions.
 func TestExistingBucketsCanSwitchBetweenSyncAndAsyncReplication(t *testing.T) {
-	w := newCluster(t, group.GuaranteeAsync, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeAsync, "fra-1", "ams-1", "par-1")
 	finish := w.count("fra-1", "par-1")
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationSync })
-	w.settled(group.GuaranteeMajority)
+	w.settled(perigee.GuaranteeMajority)
 	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
-	if nodes := w.settled(group.GuaranteeAsync); len(nodes) != 2 {
+	if nodes := w.settled(perigee.GuaranteeAsync); len(nodes) != 2 {
 		t.Errorf("replicas on %v", nodes)
 	}
 	finish()
 }
 
 func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1", "wdc-1", "wdc-2")
 	w.want("fra-1", "PUT", key, "written in Europe", 204, "")
 	for _, id := range []perigee.NodeID{"wdc-1", "wdc-2"} {
 		if files := w.filesWith(id, "written in Europe"); files != nil {
@@ -240,17 +240,17 @@ func TestStateMovesToAllowedNodesAfterPlacementChange(t *testing.T) {
 		}
 		w.until("the files to be deleted", func() bool { return w.filesWith(id, "written in") == nil })
 	}
-	w.settled(group.GuaranteeStandby)
+	w.settled(perigee.GuaranteeStandby)
 }
 
 func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	finish := w.count("ams-1")
 	w.cutOff("fra-1", true)
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
 	w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 	w.copied("mad-1", "one")
-	if nodes := w.settled(group.GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
+	if nodes := w.settled(perigee.GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
 		t.Errorf("replicas on %v", nodes)
 	}
 	finish()
@@ -258,10 +258,10 @@ func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
 
 // A node that stops gracefully hands its leadership on, and gets it back.
 func TestStoppingNodeHandsOverLeadership(t *testing.T) {
-	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeStandby, group.GuaranteeAsync} {
+	for _, guarantee := range []perigee.Guarantee{perigee.GuaranteeMajority, perigee.GuaranteeStandby, perigee.GuaranteeAsync} {
 		t.Run(string(guarantee), func(t *testing.T) {
-			nodes := smallestClusters[group.GuaranteeMajority]
-			if guarantee == group.GuaranteeStandby {
+			nodes := smallestClusters[perigee.GuaranteeMajority]
+			if guarantee == perigee.GuaranteeStandby {
 				nodes = smallestClusters[guarantee]
 			}
 			w := newCluster(t, guarantee, nodes...)
@@ -279,8 +279,8 @@ func TestStoppingNodeHandsOverLeadership(t *testing.T) {
 
 // Both processes of an upgrade serve requests, before and after the successor has opened the directory.
 func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
-	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{
-		group.GuaranteeSingle: {"fra-1"}, group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
+	for guarantee, nodes := range map[perigee.Guarantee][]perigee.NodeID{
+		perigee.GuaranteeSingle: {"fra-1"}, perigee.GuaranteeStandby: {"fra-1", "ams-1"}, perigee.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 	} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, nodes...)
@@ -307,7 +307,7 @@ func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
 
 func TestReleasedProcessFindsTheNewPrimaryWithAFrozenView(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.awaitPrimary("fra-1")
 		w.ownViews.Store(perigee.NodeID("fra-1"), w.View())
 		w.service("fra-1").groups.Release()
@@ -328,7 +328,7 @@ func (w *world) flipBit(id perigee.NodeID, value string) {
 
 // A primary that starts without its files, from an old copy of them or with a flipped bit gives way to another replica.
 func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
-	for guarantee, nodes := range map[group.Guarantee][]perigee.NodeID{group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
+	for guarantee, nodes := range map[perigee.Guarantee][]perigee.NodeID{perigee.GuaranteeStandby: {"fra-1", "ams-1"}, perigee.GuaranteeMajority: {"fra-1", "ams-1", "par-1"}} {
 		for _, how := range []string{"empty", "clone", "flip"} {
 			t.Run(string(guarantee)+" "+how, func(t *testing.T) {
 				w, clone := newCluster(t, guarantee, nodes...), t.TempDir()
@@ -366,7 +366,7 @@ func TestPrimaryWithLostOrDamagedDataIsReplacedByAnotherReplica(t *testing.T) {
 
 // The operator chooses between salvage and restore.
 func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1")
 	w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 20_000)+"the damaged part", 204, "")
 	g := w.service("fra-1").groups.ReplicaOf(w.View(), function)
 	w.until("the log to be compacted", func() bool { return g.Status().Asleep })
@@ -386,7 +386,7 @@ func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 }
 
 func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1")
 	w.ChangePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
 	w.warns("fra-1", "on ams-1 is out of disk space")
 	w.want("fra-1", "PUT", key, "two", 204, "")
@@ -397,7 +397,7 @@ func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 
 // Removing a function does not open its remaining state to all nodes.
 func TestBucketsOfRemovedFunctionStayInaccessibleOutsideResidency(t *testing.T) {
-	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, perigee.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
 		_, err := group.RequestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))

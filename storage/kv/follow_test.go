@@ -18,7 +18,7 @@ import (
 func simulateTwoContinents(t *testing.T, policy perigee.Policy, test func(*world)) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "syd-1", "syd-2", "syd-3"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Placement = &policy })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		test(w)
 	})
 }
@@ -34,7 +34,7 @@ func (w *world) sendFromSydney(length time.Duration) (moved bool) {
 	return false
 }
 
-func (w *world) replication() group.Replication {
+func (w *world) replication() perigee.Replication {
 	w.t.Helper()
 	r, err := w.service("fra-1").groups.Replication(w.t.Context(), group.KeyNamed(function))
 	w.must(err)
@@ -67,7 +67,7 @@ func TestPrimaryFollowsItsClientsWithoutLosingAWrite(t *testing.T) {
 			})
 		}
 		writers.Wait()
-		if members := w.settled(group.GuaranteeMajority); !slices.Equal(members, []perigee.NodeID{"syd-1", "syd-2", "syd-3"}) {
+		if members := w.settled(perigee.GuaranteeMajority); !slices.Equal(members, []perigee.NodeID{"syd-1", "syd-2", "syd-3"}) {
 			w.t.Fatalf("the members are %v", members)
 		}
 		if _, sum, _ := w.ask("fra-1", "GET", cartURL+"counter", ""); sum != fmt.Sprint(acknowledged.Load()) {
@@ -126,7 +126,7 @@ func TestPrimaryStaysIfARuleRemovesTheGain(t *testing.T) {
 func TestObjectsStayIfTheirVotersWouldBeAsFarAwayAsTheirClients(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "syd-1"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		groups, began := w.service("fra-1").groups, time.Now()
 		defer groups.TrackSocket(function, "syd", func() (all, held int64) { // each message is stored and echoed
 			echoes := int64(time.Since(began) / (10 * time.Second))
@@ -174,7 +174,7 @@ func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) 
 
 func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.cutOff("fra-1", true)
 		w.want("fra-2", "PUT", key, "1", 204, "")
 		w.until("the failover", func() bool { return w.primaryClaim().Node != "fra-1" })
@@ -193,7 +193,7 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 func TestReleasedProcessKnowsTheNewPrimaryOfASingleInstance(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		old := w.service("fra-1")
 		old.groups.Release()
 		if w.primaryClaim().Node == "fra-1" || old.groups.Leads(function) {

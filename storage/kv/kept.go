@@ -13,15 +13,12 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// Kept describes a store on one node.
-type Kept = perigee.KeptStore
-
 // selects reports whether a filter is empty, or names a group or its function.
 func selects(filter, name string) bool {
 	return filter == "" || filter == name || filter == group.KeyNamed(name).Function
 }
 
-// The roles of a Kept bucket.
+// The roles of a KeptStore.
 const (
 	KeptPrimary = "home"           // this node is the bucket's primary
 	KeptCopy    = "copy"           // this node holds a replica, but is not the primary
@@ -32,26 +29,26 @@ const (
 	KeptRemoved = "removed"        // no manifest declares it any more
 )
 
-// asideIDSeparator joins a bucket's label and Kept.Copy if the label is ambiguous. Both sides of a fork have the same labels.
+// asideIDSeparator joins a bucket's label and KeptStore.Copy if the label is ambiguous. Both sides of a fork have the same labels.
 const asideIDSeparator = "@"
 
 // Kept lists this node's buckets of a function, or of all functions if function is "".
-func (s *Service) Kept(function string) (list []Kept, err error) {
+func (s *Service) Kept(function string) (list []perigee.KeptStore, err error) {
 	list, err = s.KeptOfAllKinds(function)
-	return slices.DeleteFunc(list, func(k Kept) bool { return k.Kind != "" }), err
+	return slices.DeleteFunc(list, func(k perigee.KeptStore) bool { return k.Kind != "" }), err
 }
 
 // KeptOfAllKinds is like Kept, but also lists SQL databases and blob stores.
-func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
+func (s *Service) KeptOfAllKinds(function string) (list []perigee.KeptStore, err error) {
 	st, err := s.groups.OpenExisting()
 	if st == nil {
 		return nil, err
 	}
-	return s.withUnconverted(function, func() ([]Kept, error) { return s.listDatabaseBuckets(st, function) })
+	return s.withUnconverted(function, func() ([]perigee.KeptStore, error) { return s.listDatabaseBuckets(st, function) })
 }
 
 // listDatabaseBuckets lists the stores in this node's replicas, read replicas and intact set-aside copies.
-func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
+func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []perigee.KeptStore, err error) {
 	if err := st.Replicas.EnsureAllOpen(func(name string) bool { return selects(function, name) }); err != nil {
 		return nil, err
 	}
@@ -95,7 +92,7 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 	for _, stored := range unused {
 		if !stored.Damaged && selects(function, stored.Name) {
 			for _, k := range s.setAsideBuckets(stored) {
-				hasSameID := func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }
+				hasSameID := func(other perigee.KeptStore) bool { return other.Function == k.Function && other.ID == k.ID }
 				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, hasSameID) {
 					k.ID += asideIDSeparator + k.Copy
 				}
@@ -106,8 +103,8 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 	return list, err
 }
 
-func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) Kept {
-	return Kept{
+func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) perigee.KeptStore {
+	return perigee.KeptStore{
 		Function: function,
 		Bucket:   b.Name,
 		Node:     s.cfg.Self.ID,
@@ -123,13 +120,13 @@ func (s *Service) describeBucket(function string, b *store.Bucket, settings stor
 
 // setAsideBuckets lists the buckets of a database that a promotion or restore has superseded. That database never
 // changes, so the result is cached.
-func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
+func (s *Service) setAsideBuckets(stored replica.Stored) []perigee.KeptStore {
 	s.setAsideMu.Lock()
 	defer s.setAsideMu.Unlock()
 	if list, ok := s.setAsideCache[stored.Dir]; ok {
 		return list
 	}
-	var list []Kept
+	var list []perigee.KeptStore
 	db := store.Open(stored.Dir)
 	defer db.Close()
 	if err := db.View(func(tx *store.Tx) error {
@@ -143,7 +140,7 @@ func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
 		return nil
 	}
 	if s.setAsideCache == nil {
-		s.setAsideCache = map[string][]Kept{}
+		s.setAsideCache = map[string][]perigee.KeptStore{}
 	}
 	s.setAsideCache[stored.Dir] = list
 	return list

@@ -26,7 +26,7 @@ func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 	}
 	w.ask("fra-1", "PUT", key, "one")
 	now := time.Now()
-	kept := func() Kept {
+	kept := func() perigee.KeptStore {
 		if err := s.applyUpkeep(t.Context(), s.groups.ReplicaOf(w.View(), function), now); err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func TestUndeclaredBucketIsKeptFor30Days(t *testing.T) {
 		if err != nil || len(list) > 1 {
 			t.Fatalf("%v, %v", list, err)
 		}
-		return append(list, Kept{})[0]
+		return append(list, perigee.KeptStore{})[0]
 	}
 	w.declare(nil)
 	if k := kept(); k.Role != KeptRemoved || k.Until.Before(now.Add(29*24*time.Hour)) {

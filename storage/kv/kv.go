@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 )
@@ -39,8 +40,8 @@ type Service struct {
 
 	appliedLimits sync.Map // the limitSource of each function at its last write
 
-	setAsideMu    sync.Mutex        // guards asides
-	setAsideCache map[string][]Kept // buckets of the databases that were set aside, by directory
+	setAsideMu    sync.Mutex                     // guards asides
+	setAsideCache map[string][]perigee.KeptStore // buckets of the databases that were set aside, by directory
 }
 
 // New returns a Service, and registers buckets with the groups. It starts nothing.

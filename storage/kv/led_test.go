@@ -15,7 +15,7 @@ func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, "fra-1", "ams-1", "par-1")
 	stop := w.run()
 	w.must(w.service("fra-1").groups.Found(t.Context(), function))
-	w.settled(group.GuaranteeMajority)
+	w.settled(perigee.GuaranteeMajority)
 	stop()
 	leads := func(id perigee.NodeID) bool { return w.service(id).groups.Led()[function] != 0 }
 	if !leads("fra-1") || leads("ams-1") || leads("par-1") {
@@ -36,7 +36,7 @@ func TestTriggersMoveToNewPrimaryWithoutWaitingForGossip(t *testing.T) {
 }
 
 func TestTriggersRestartWhenDatabaseIsReplaced(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1")
 	s := w.service("fra-1")
 	tracker := group.LedTracker{Led: s.groups.Led}
 	runs := func() bool { return slices.Contains(tracker.Functions(w.View()), function) }

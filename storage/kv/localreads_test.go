@@ -105,7 +105,7 @@ func (w *world) awaitLocal(node perigee.NodeID, value string) {
 func simulateLocalReads(t *testing.T, test func(*world)) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1", "wdc-1"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "local" })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.awaitLocal("mad-1", "one")
 		test(w)
 	})
@@ -346,7 +346,7 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		})
 		time.Sleep(10 * time.Second)
 		w.awaitLocal("fra-2", "one")
-		if members := w.settled(group.GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.primaryClaim().Standby != "mad-1" {
+		if members := w.settled(perigee.GuaranteeAsync); !slices.Equal(members, []perigee.NodeID{"fra-1", "mad-1"}) || w.primaryClaim().Standby != "mad-1" {
 			w.t.Fatalf("the members are %v, and the standby is %s", members, w.primaryClaim().Standby)
 		}
 		if r := w.service("fra-2").groups.Report(""); len(r.Functions) > 0 || !r.ReadReplicas[function].Current {

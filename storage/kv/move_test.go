@@ -22,7 +22,7 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 		for _, to := range []perigee.NodeID{"ams-1", "mad-1"} { // a member, and a node without a copy
 			t.Run(name+"/"+string(to), func(t *testing.T) {
 				simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1"}, func(w *world) {
-					members := w.settled(group.GuaranteeMajority)
+					members := w.settled(perigee.GuaranteeMajority)
 					w.cutOff(to, true)
 					time.Sleep(3 * time.Second)
 					ctx, cancel := context.WithCancel(w.t.Context())
@@ -38,7 +38,7 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 					w.cutOff(to, false)
 					w.ChangePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeAlive })
 					time.Sleep(30 * time.Second)
-					if now := w.settled(group.GuaranteeMajority); w.primaryClaim().Node != "fra-1" || !slices.Equal(now, members) {
+					if now := w.settled(perigee.GuaranteeMajority); w.primaryClaim().Node != "fra-1" || !slices.Equal(now, members) {
 						w.t.Errorf("after the command failed, the state has moved to %s and %v", w.primaryClaim().Node, now)
 					}
 				})
@@ -49,8 +49,8 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 
 // The destination has taken over, but the command still waits for its announcement.
 func TestStateMoveThatIsInterruptedDuringHandoverIsUndone(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
-		w.settled(group.GuaranteeMajority)
+	simulate(t, smallestClusters[perigee.GuaranteeMajority], func(w *world) {
+		w.settled(perigee.GuaranteeMajority)
 		w.refuseClaims.Store(true)
 		ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Second)
 		defer cancel()
@@ -68,8 +68,8 @@ func TestStateMoveThatIsInterruptedDuringHandoverIsUndone(t *testing.T) {
 // The leadership returns to a restarted node by itself, and the records lag behind.
 func TestStateMoveFollowsChangeOfPrimary(t *testing.T) {
 	for _, to := range []perigee.NodeID{"fra-1", "par-1"} {
-		simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
-			w.settled(group.GuaranteeMajority)
+		simulate(t, smallestClusters[perigee.GuaranteeMajority], func(w *world) {
+			w.settled(perigee.GuaranteeMajority)
 			w.restart("fra-1", func(string) {
 				w.until("another primary", func() bool { return w.primaryClaim().Node != "fra-1" })
 				w.refuseClaims.Store(true)

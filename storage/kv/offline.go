@@ -33,7 +33,7 @@ func (o *Offline) Finish() error { return o.loader.finish() }
 func (o *Offline) DB() *store.DB { return o.loader.db }
 
 // Stores lists the buckets, databases, blob stores and namespaces.
-func (o *Offline) Stores() (list []Kept, err error) {
+func (o *Offline) Stores() (list []perigee.KeptStore, err error) {
 	outside := &Service{cfg: group.Config{View: func() *perigee.View { return &perigee.View{Desired: &perigee.Desired{}} }}}
 	err = o.DB().View(func(tx *store.Tx) error {
 		list = outside.describeTx(o.function, tx)
@@ -43,7 +43,7 @@ func (o *Offline) Stores() (list []Kept, err error) {
 }
 
 // Export writes one of the Stores, as Service.Export does.
-func (o *Offline) Export(k Kept, w io.Writer) error {
+func (o *Offline) Export(k perigee.KeptStore, w io.Writer) error {
 	_, err := exportFrom(nil, o.DB(), k.ID, w)
 	return err
 }

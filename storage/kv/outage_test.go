@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // Each row of the failure tables in docs/operate/replication.md has a test:
@@ -34,8 +33,8 @@ import (
 //	The only copy is damaged  TestCorruptOnlyCopyNeverServesWrongData, TestDamagedLogOfOnlyCopyIsReported, TestBackupReplacesDamagedOnlyCopy
 
 // smallestClusters lists the nodes that each guarantee needs. The first one is the primary.
-var smallestClusters = map[group.Guarantee][]perigee.NodeID{
-	group.GuaranteeSingle: {"fra-1"}, group.GuaranteeStandby: {"fra-1", "ams-1"}, group.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
+var smallestClusters = map[perigee.Guarantee][]perigee.NodeID{
+	perigee.GuaranteeSingle: {"fra-1"}, perigee.GuaranteeStandby: {"fra-1", "ams-1"}, perigee.GuaranteeMajority: {"fra-1", "ams-1", "par-1"},
 }
 
 func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int) {
@@ -44,7 +43,7 @@ func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int
 }
 
 func TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1", "wdc-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1", "wdc-1")
 	w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.Full = true }) // it may send requests, but takes no replica
 	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
 	w.service("fra-1").groups.HandOn(t.Context())
@@ -53,7 +52,7 @@ func TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts(t *testing.T) {
 }
 
 func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
-	for _, guarantee := range []group.Guarantee{group.GuaranteeStandby, group.GuaranteeMajority} {
+	for _, guarantee := range []perigee.Guarantee{perigee.GuaranteeStandby, perigee.GuaranteeMajority} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			w := newCluster(t, guarantee, smallestClusters[guarantee]...)
 			w.cutOff("ams-1", true)
@@ -67,9 +66,9 @@ func TestWritesContinueWhileAnotherReplicaIsUnreachable(t *testing.T) {
 }
 
 func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
-	for _, guarantee := range []group.Guarantee{group.GuaranteeMajority, group.GuaranteeAsync} {
+	for _, guarantee := range []perigee.Guarantee{perigee.GuaranteeMajority, perigee.GuaranteeAsync} {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1"}, func(w *world) {
-			if guarantee == group.GuaranteeAsync {
+			if guarantee == perigee.GuaranteeAsync {
 				w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 			}
 			before := w.settled(guarantee)
@@ -88,8 +87,8 @@ func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
 }
 
 func TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
-		w.settled(group.GuaranteeMajority)
+	simulate(t, smallestClusters[perigee.GuaranteeMajority], func(w *world) {
+		w.settled(perigee.GuaranteeMajority)
 		w.cutOff("ams-1", true)
 		w.cutOff("par-1", true)
 		w.want("fra-1", "GET", key, "", 503, "majority")
@@ -101,8 +100,8 @@ func TestStateIsUnavailableUntilOneOfTwoUnreachableReplicasReturns(t *testing.T)
 }
 
 func TestDamageThatNoRequestReadsIsFoundAndRepaired(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
-		w.settled(group.GuaranteeStandby)
+	simulate(t, smallestClusters[perigee.GuaranteeStandby], func(w *world) {
+		w.settled(perigee.GuaranteeStandby)
 		w.want("fra-1", "PUT", cartURL+"large", strings.Repeat("x", 10_000)+"the damaged part"+strings.Repeat("x", 10_000), 204, "")
 		time.Sleep(30 * time.Second) // until the log is compacted and the files are closed
 		w.flipBit("ams-1", "the damaged part")
@@ -117,7 +116,7 @@ func TestDamageThatNoRequestReadsIsFoundAndRepaired(t *testing.T) {
 }
 
 func TestBackupReplacesDamagedOnlyCopy(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeSingle], func(w *world) {
+	simulate(t, smallestClusters[perigee.GuaranteeSingle], func(w *world) {
 		var parts [][]byte
 		w.must(w.service("fra-1").Dump(w.t.Context(), function, func(part []byte) error { parts = append(parts, bytes.Clone(part)); return nil }))
 		w.want("fra-1", "PUT", key, "the second", 204, "")
@@ -135,7 +134,7 @@ func TestBackupReplacesDamagedOnlyCopy(t *testing.T) {
 }
 
 func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
-	for _, guarantee := range []group.Guarantee{group.GuaranteeSingle, group.GuaranteeStandby} {
+	for _, guarantee := range []perigee.Guarantee{perigee.GuaranteeSingle, perigee.GuaranteeStandby} {
 		t.Run(string(guarantee), func(t *testing.T) {
 			old := smallestClusters[guarantee]
 			w := newCluster(t, guarantee, append(slices.Clone(old), "wdc-1")...)
@@ -152,18 +151,18 @@ func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
 }
 
 func TestPrimaryWithFullDiskHandsOverAndIsReplaced(t *testing.T) {
-	w := newCluster(t, group.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
+	w := newCluster(t, perigee.GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	w.setFull("fra-1", true)
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Full = true })
 	w.awaitStatus("fra-1", "PUT", "two", 204)
 	w.copied("mad-1", "two")
-	if nodes := w.settled(group.GuaranteeMajority); slices.Contains(nodes, "fra-1") {
+	if nodes := w.settled(perigee.GuaranteeMajority); slices.Contains(nodes, "fra-1") {
 		t.Errorf("replicas on %v", nodes)
 	}
 }
 
 func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1")
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.7:7443" })
 	w.want("fra-1", "PUT", key, "two", 503, "192.0.2.7:7443 runs a copy of its data directory")
 	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "" })
@@ -172,7 +171,7 @@ func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
 
 func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 	began := time.Now().Truncate(time.Millisecond)
-	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
+	w := newCluster(t, perigee.GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
 	standby := w.service("ams-1")
 	w.copied("ams-1", "one")
 	w.until("the standby to know that it is current", func() bool { return !standby.groups.Report(function).Functions[function].Confirmed.IsZero() })
@@ -203,7 +202,7 @@ func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 }
 
 func TestDataOfExpiredPreviewIsErased(t *testing.T) {
-	w := newCluster(t, group.GuaranteeStandby, "fra-1", "ams-1")
+	w := newCluster(t, perigee.GuaranteeStandby, "fra-1", "ams-1")
 	w.want("fra-1", "PUT", key, "of the preview", 204, "")
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
 		w.until("the value to be on disk", func() bool { return w.filesWith(id, "of the preview") != nil })

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestWriteBehindBacklogIsNotSentWhileOtherRequestsPass(t *testing.T) {
-	w := newCluster(t, group.GuaranteeSingle, "fra-1")
+	w := newCluster(t, perigee.GuaranteeSingle, "fra-1")
 	s, large := w.service("fra-1"), strings.Repeat("x", 2*group.LargeWriteBytes)
 	do := func(ctx context.Context, method, body string) int {
 		resp, _ := s.Do(function, "cart", httptest.NewRequestWithContext(ctx, method, "http://cart.state.internal/overload", strings.NewReader(body)))

@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-func findCopied(c *perigee.CopiedState, name storeName) *Kept {
+func findCopied(c *perigee.CopiedState, name storeName) *perigee.KeptStore {
 	for i, k := range c.Stores {
 		if name == (storeName{k.Kind, k.Bucket}) {
 			return &c.Stores[i]
@@ -26,7 +26,7 @@ func findCopied(c *perigee.CopiedState, name storeName) *Kept {
 }
 
 // addCopied sums up the parts of a namespace.
-func addCopied(c *perigee.CopiedState, k Kept) {
+func addCopied(c *perigee.CopiedState, k perigee.KeptStore) {
 	total := findCopied(c, storeName{k.Kind, k.Bucket})
 	if total == nil {
 		c.Stores = append(c.Stores, k)
@@ -128,10 +128,10 @@ func (s *Service) placeableCells(r *perigee.CellRegistry, m *perigee.Manifest) *
 }
 
 // setProvenance also creates the namespaces that only other cells have, because the record ends with the stores beside it.
-func setProvenance(tx *store.Tx, from provenance, stores []Kept) {
+func setProvenance(tx *store.Tx, from provenance, stores []perigee.KeptStore) {
 	tx.SetMeta(provenanceRecord, from)
 	for _, k := range stores {
-		if k.Kind == KindObjects {
+		if k.Kind == perigee.KindObjects {
 			tx.EnsureNamespace(k.Bucket, time.Now())
 		}
 	}
@@ -205,13 +205,13 @@ func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	return stores
 }
 
-func dropOp(k Kept) store.Op {
+func dropOp(k perigee.KeptStore) store.Op {
 	switch k.Kind {
-	case KindSQL:
+	case perigee.KindSQL:
 		return store.Op{Kind: store.OpDropDatabase, Bucket: k.Bucket}
-	case KindBlob:
+	case perigee.KindBlob:
 		return store.Op{Kind: store.OpBlobLifecycle, Bucket: k.Bucket, Blob: &store.BlobOp{Step: store.DropBlobStore}}
-	case KindObjects:
+	case perigee.KindObjects:
 		return store.Op{Kind: store.OpDropNamespace, Bucket: k.Bucket}
 	}
 	return store.Op{Kind: store.OpDrop, Bucket: k.Bucket}
@@ -270,7 +270,7 @@ func (s *Service) readProvenance(ctx context.Context, function string) ([]byte, 
 	var from provenance
 	err := g.View(func(tx *store.Tx) error {
 		tx.Meta(provenanceRecord, &from)
-		if !slices.ContainsFunc(s.describeTx(function, tx), func(k Kept) bool { return k.Since.UnixMilli() == from.Time }) {
+		if !slices.ContainsFunc(s.describeTx(function, tx), func(k perigee.KeptStore) bool { return k.Since.UnixMilli() == from.Time }) {
 			from = provenance{}
 		}
 		return nil

@@ -90,7 +90,7 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 
 // KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,
 // their sizes are zero and the error says why.
-func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
+func (s *Service) KeptInNATS(m *perigee.Manifest) (list []perigee.KeptStore, err error) {
 	for name, declared := range manifest.ByStoredName(m.State) {
 		if !s.inNATS(m, name) {
 			continue
@@ -103,7 +103,7 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 		if err == nil {
 			size, err = b.Size()
 		}
-		list = append(list, Kept{
+		list = append(list, perigee.KeptStore{
 			Function: m.Name,
 			Bucket:   name,
 			Node:     s.cfg.Self.ID,

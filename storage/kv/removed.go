@@ -32,7 +32,7 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 }
 
 // Describe names a store with its size, as in "database main of shop (12.0 KiB)".
-func Describe(k Kept) string {
+func Describe(k perigee.KeptStore) string {
 	size := fmt.Sprintf("%d B", k.Bytes)
 	for i, unit := range []string{"KiB", "MiB", "GiB"} {
 		if scale := int64(1024) << (10 * i); k.Bytes >= scale {
@@ -45,14 +45,14 @@ func Describe(k Kept) string {
 	return fmt.Sprintf("%s of %s (%s)", storeName{k.Kind, k.Bucket}, k.Function, size)
 }
 
-// storeName identifies a store within its function, by its Kept.Kind and its stored name.
+// storeName identifies a store within its function, by its KeptStore.Kind and its stored name.
 type storeName struct{ kind, name string }
 
 func (n storeName) String() string {
 	switch workflow, isWorkflow := perigee.WorkflowOfClass(n.name); {
-	case n.kind == KindObjects && isWorkflow:
+	case n.kind == perigee.KindObjects && isWorkflow:
 		return "Workflow " + workflow
-	case n.kind == KindObjects:
+	case n.kind == perigee.KindObjects:
 		return "object namespace " + n.name
 	case n.name == Messages:
 		return "the queue storage"

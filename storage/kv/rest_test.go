@@ -38,7 +38,7 @@ func simulateRest(t *testing.T, test func(*restingWorld)) {
 	simulate(t, nodes, func(inner *world) {
 		w := &restingWorld{world: inner}
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "local" })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.onFeed.Store(new(func(*http.Request) { w.feeds.Add(1) }))
 		w.loseResponse.Store(new(func(r *http.Request) bool {
 			if strings.HasPrefix(r.URL.Path, "/state/confirm/") {

@@ -134,7 +134,7 @@ func (c *restChecker) run(inject func(*restChecker) func()) {
 
 func (c *restChecker) findReader() {
 	time.Sleep(reviewTime)
-	c.settled(group.GuaranteeMajority)
+	c.settled(perigee.GuaranteeMajority)
 	c.excluded = []perigee.NodeID{"wdc-1"}
 	for _, id := range allowedNodes {
 		if c.service(id).groups.ReplicaOf(c.View(), function) == nil {

@@ -79,16 +79,16 @@ type revertTrial struct {
 	recordsDelay  time.Duration // from the reconnection until gossip arrives; if negative, gossip comes first
 }
 
-func (r revertTrial) guarantee(nodes int) group.Guarantee {
+func (r revertTrial) guarantee(nodes int) perigee.Guarantee {
 	switch {
 	case nodes == 1:
-		return group.GuaranteeSingle
+		return perigee.GuaranteeSingle
 	case r.async:
-		return group.GuaranteeAsync
+		return perigee.GuaranteeAsync
 	case nodes == 2:
-		return group.GuaranteeStandby
+		return perigee.GuaranteeStandby
 	}
-	return group.GuaranteeMajority
+	return perigee.GuaranteeMajority
 }
 
 // revertCounts are the current copy's writes that are lost, and the forks that are unreported after 30 seconds.
@@ -203,7 +203,7 @@ func TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage(t *testing.T) {
 // The old copy cannot reach its successor, but the cluster's records name that node.
 func TestReplacedPrimaryStopsServing(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(group.GuaranteeStandby)
+		w.settled(perigee.GuaranteeStandby)
 		image := w.t.TempDir()
 		w.restart("fra-1", func(dir string) { w.must(os.CopyFS(image, os.DirFS(dir))) })
 		w.must(w.service("fra-1").groups.Move(w.t.Context(), group.KeyNamed(function), "ams-1"))
@@ -225,7 +225,7 @@ func TestReplacedPrimaryStopsServing(t *testing.T) {
 func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 	for _, recordsFirst := range []bool{true, false} {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
-			w.settled(group.GuaranteeMajority)
+			w.settled(perigee.GuaranteeMajority)
 			began := time.Now()
 			w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
 				o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("mad-1"), State: perigee.NodeAlive}
@@ -244,7 +244,7 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 			}
 			w.shareRecords("mad-1", began)
 			time.Sleep(30 * time.Second)
-			w.settled(group.GuaranteeMajority)
+			w.settled(perigee.GuaranteeMajority)
 			if w.want("mad-1", "GET", key, "", 200, "one"); len(w.ownWrites("mad-1")) != 1 {
 				w.t.Error("the lone node's write is not reported")
 			}
@@ -258,8 +258,8 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 }
 
 func TestRevertedReplicaAndLaggingReplicaDoNotServeWithoutPrimary(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeMajority], func(w *world) {
-		w.settled(group.GuaranteeMajority)
+	simulate(t, smallestClusters[perigee.GuaranteeMajority], func(w *world) {
+		w.settled(perigee.GuaranteeMajority)
 		image := w.t.TempDir()
 		w.restart("ams-1", func(dir string) { w.must(os.CopyFS(image, os.DirFS(dir))) })
 		time.Sleep(3 * time.Second)
@@ -272,7 +272,7 @@ func TestRevertedReplicaAndLaggingReplicaDoNotServeWithoutPrimary(t *testing.T) 
 		w.want("par-1", "GET", cartURL+"b", "", 503, "")
 		w.warns("ams-1", "is from an old copy of its disk")
 		w.cutOff("fra-1", false)
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		w.want("par-1", "GET", cartURL+"b", "", 200, "acknowledged")
 	})
 }

@@ -28,7 +28,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 	put := func(url string) *http.Request { return httptest.NewRequest("PUT", url, strings.NewReader("x")) }
 	has := func(bucket, role string, history int) func() bool {
 		return func() bool {
-			return slices.ContainsFunc(must(primary.Kept(function)), func(k Kept) bool {
+			return slices.ContainsFunc(must(primary.Kept(function)), func(k perigee.KeptStore) bool {
 				return k.Bucket == bucket && k.Role == role && k.Limits.History == history
 			})
 		}

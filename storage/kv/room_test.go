@@ -12,7 +12,7 @@ import (
 func TestReadReplicaWaitsForRoom(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1", "mad-1"}, func(w *world) {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Reads = "local" })
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 
 		w.rooms.Store(perigee.NodeID("mad-1"), int64(0))
 		for range 300 {
@@ -30,7 +30,7 @@ func TestReadReplicaWaitsForRoom(t *testing.T) {
 
 func TestCopyForAPreviewAsksForRoom(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
-		w.settled(group.GuaranteeStandby)                       // a change of the members also changes the size
+		w.settled(perigee.GuaranteeStandby)                     // a change of the members also changes the size
 		for _, id := range []perigee.NodeID{"fra-1", "ams-1"} { // the source's primary, and a node that has to ask it
 			st, err := w.service(id).groups.AwaitStorage(w.t.Context())
 			w.must(err)

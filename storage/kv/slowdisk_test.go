@@ -17,9 +17,9 @@ var (
 )
 
 func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
-	nodes := smallestClusters[group.GuaranteeMajority]
+	nodes := smallestClusters[perigee.GuaranteeMajority]
 	simulate(t, nodes, func(w *world) {
-		w.settled(group.GuaranteeMajority)
+		w.settled(perigee.GuaranteeMajority)
 		for _, step := range []struct {
 			name    string
 			disks   [3]machine.DiskSpeed
@@ -48,8 +48,8 @@ func TestPrimaryLeavesSlowDiskOnlyForClearlyFasterOne(t *testing.T) {
 }
 
 func TestOperatorCanMovePrimaryBackOnceItsDiskHasRecovered(t *testing.T) {
-	simulate(t, smallestClusters[group.GuaranteeStandby], func(w *world) {
-		w.settled(group.GuaranteeStandby)
+	simulate(t, smallestClusters[perigee.GuaranteeStandby], func(w *world) {
+		w.settled(perigee.GuaranteeStandby)
 		w.disks.Store(perigee.NodeID("ams-1"), soundDisk)
 		w.disks.Store(perigee.NodeID("fra-1"), slowDisk)
 		time.Sleep(40 * time.Second)

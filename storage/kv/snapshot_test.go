@@ -160,11 +160,11 @@ func TestSetAsideDatabasesAndBlobsAreListedExportedAndReinstated(t *testing.T) {
 				exports[k.Kind], copyID = out.Bytes(), k.Copy
 			}
 		}
-		if !bytes.Equal(exports[KindSQL], bytes.Repeat(samplePage, 3)) {
-			t.Errorf("%s: the database has %d bytes, or other contents", role, len(exports[KindSQL]))
+		if !bytes.Equal(exports[perigee.KindSQL], bytes.Repeat(samplePage, 3)) {
+			t.Errorf("%s: the database has %d bytes, or other contents", role, len(exports[perigee.KindSQL]))
 		}
 		var uploads []string
-		objects, err := blob.ReadArchive(bytes.NewReader(exports[KindBlob]), func(r *http.Request) error {
+		objects, err := blob.ReadArchive(bytes.NewReader(exports[perigee.KindBlob]), func(r *http.Request) error {
 			uploads = append(uploads, fmt.Sprintf("%s %.8s %s", r.URL.Query().Get("key"), must(io.ReadAll(r.Body)), r.Header.Get(blob.Header)))
 			return nil
 		})

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -24,20 +23,13 @@ import (
 // Other packages serve SQL databases, blob stores and objects. They are listed and exported here, because that is the same for
 // every kind of data on every copy.
 
-// The values of Kept.Kind.
-const (
-	KindSQL     = perigee.KindSQL
-	KindBlob    = perigee.KindBlob
-	KindObjects = perigee.KindObjects
-)
-
 // fullPercent is the share of its limit from which a store is reported. A large write fails well before the limit is reached.
 const fullPercent = 90
 
 // describe lists the contents of a copy with the role KeptPrimary. Until is set for those that are no longer declared.
-func (s *Service) describe(function string, c *replica.Summary, settings store.Settings) (list []Kept) {
+func (s *Service) describe(function string, c *replica.Summary, settings store.Settings) (list []perigee.KeptStore) {
 	key := group.KeyNamed(function)
-	add := func(k Kept, removed time.Time) {
+	add := func(k perigee.KeptStore, removed time.Time) {
 		k.Function, k.Cell = key.Function, key.Cell
 		k.Node, k.Role, k.Number = s.cfg.Self.ID, KeptPrimary, settings.Number
 		if k.Kind != "" {
@@ -54,12 +46,12 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 	}
 
 	for _, d := range c.Databases {
-		add(Kept{
-			Kind:         KindSQL,
+		add(perigee.KeptStore{
+			Kind:         perigee.KindSQL,
 			Bucket:       d.Name,
 			Bytes:        d.Size(),
 			Since:        d.Created,
-			Limits:       nats.Limits{Size: databaseLimit(d)},
+			Limits:       perigee.BucketLimits{Size: databaseLimit(d)},
 			Bookmark:     pagedb.Bookmark{Number: settings.Number, Version: d.Version}.String(),
 			HistoryBytes: d.HistoryBytes,
 			HistorySince: d.OldestTime,
@@ -67,20 +59,20 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 	}
 
 	for _, b := range c.BlobStores {
-		add(Kept{
-			Kind:     KindBlob,
+		add(perigee.KeptStore{
+			Kind:     perigee.KindBlob,
 			Bucket:   b.Name,
 			Keys:     int(b.Objects),
 			Bytes:    b.Bytes,
 			Since:    b.Created,
 			Location: b.Location,
-			Limits:   nats.Limits{Size: blobLimit(s.cfg.View(), function, b)},
+			Limits:   perigee.BucketLimits{Size: blobLimit(s.cfg.View(), function, b)},
 		}, b.Removed)
 	}
 
 	for _, n := range c.Namespaces {
-		add(Kept{
-			Kind:         KindObjects,
+		add(perigee.KeptStore{
+			Kind:         perigee.KindObjects,
 			Bucket:       n.Name,
 			Keys:         int(n.Objects),
 			Bytes:        n.Bytes,
@@ -92,7 +84,7 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 	return list
 }
 
-func (s *Service) describeTx(function string, tx *store.Tx) []Kept {
+func (s *Service) describeTx(function string, tx *store.Tx) []perigee.KeptStore {
 	return s.describe(function, &replica.Summary{
 		Buckets:    tx.Buckets(),
 		Databases:  tx.Databases(),
@@ -132,12 +124,12 @@ func fullStores(v *perigee.View, g *replica.Group, c *replica.Summary) (problems
 	}
 	for _, d := range c.Databases {
 		if d.Removed.IsZero() && isFull(d.Size(), databaseLimit(d)) {
-			report("database", KindSQL, manifest.DeclaredName(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))
+			report("database", perigee.KindSQL, manifest.DeclaredName(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))
 		}
 	}
 	for _, b := range c.BlobStores {
 		if b.Removed.IsZero() {
-			report("blob store", KindBlob, manifest.DeclaredName(m.Blobs, b.Name), b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
+			report("blob store", perigee.KindBlob, manifest.DeclaredName(m.Blobs, b.Name), b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
 		}
 	}
 	return problems
@@ -161,14 +153,14 @@ func exportFrom(clock *clustertime.Clock, c group.Copy, id string, w io.Writer) 
 	kind, name, _ := strings.Cut(id, ":")
 	err = c.View(func(tx *store.Tx) error {
 		switch kind {
-		case KindSQL:
+		case perigee.KindSQL:
 			found = tx.Database(name) != nil
-		case KindObjects:
+		case perigee.KindObjects:
 			if n := tx.Namespace(name); n != nil {
 				found = true
 				return objectdb.WriteArchive(w, tx, n)
 			}
-		case KindBlob:
+		case perigee.KindBlob:
 			if b := tx.BlobStore(name); b != nil {
 				found = true
 				return blob.WriteArchive(w, tx, b)
@@ -182,7 +174,7 @@ func exportFrom(clock *clustertime.Clock, c group.Copy, id string, w io.Writer) 
 		}
 		return nil
 	})
-	if err == nil && found && strings.HasPrefix(id, KindSQL+":") {
+	if err == nil && found && strings.HasPrefix(id, perigee.KindSQL+":") {
 		_, err = pagedb.OpenCopy(c, name, pagedb.Options{}).Export(context.Background(), w)
 	}
 	return found, err

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/legacy"
 	"github.com/perigee-edge/perigee/storage/nats"
@@ -50,7 +51,7 @@ func (s *Service) databaseBucketIDs(st *group.Storage, function string) (ids []s
 
 // withUnconverted adds a function's old buckets to those that listCurrent returns. It lists the old ones first, so that
 // a bucket that is converted meanwhile is not missed.
-func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, error)) ([]Kept, error) {
+func (s *Service) withUnconverted(function string, listCurrent func() ([]perigee.KeptStore, error)) ([]perigee.KeptStore, error) {
 	old, err := s.unconverted.Buckets(function)
 	if err != nil {
 		return nil, err
@@ -62,12 +63,12 @@ func (s *Service) withUnconverted(function string, listCurrent func() ([]Kept, e
 
 	for _, b := range old {
 		size, err := b.Size()
-		if err != nil || slices.ContainsFunc(list, func(k Kept) bool { return k.ID == b.ID() }) {
+		if err != nil || slices.ContainsFunc(list, func(k perigee.KeptStore) bool { return k.ID == b.ID() }) {
 			continue // the bucket has just been converted to the new format
 		}
 
 		info := b.Info()
-		k := Kept{
+		k := perigee.KeptStore{
 			Function: info.Function,
 			Bucket:   info.Name,
 			Node:     s.cfg.Self.ID,

@@ -202,10 +202,10 @@ func (w *world) changeFunction(f func(*perigee.Function)) {
 }
 
 // newCluster returns a running world in which the first node is the primary and the key has the value "one".
-func newCluster(t *testing.T, guarantee group.Guarantee, nodes ...perigee.NodeID) *world {
+func newCluster(t *testing.T, guarantee perigee.Guarantee, nodes ...perigee.NodeID) *world {
 	t.Parallel()
 	w := newWorld(t, map[string]perigee.Bucket{"cart": {}}, nodes...)
-	if guarantee == group.GuaranteeAsync {
+	if guarantee == perigee.GuaranteeAsync {
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Replication = perigee.ReplicationAsync })
 	}
 	w.run()
@@ -216,7 +216,7 @@ func newCluster(t *testing.T, guarantee group.Guarantee, nodes ...perigee.NodeID
 }
 
 // settled waits until all replicas are in place, and returns their nodes in alphabetical order.
-func (w *world) settled(guarantee group.Guarantee) (nodes []perigee.NodeID) {
+func (w *world) settled(guarantee perigee.Guarantee) (nodes []perigee.NodeID) {
 	w.t.Helper()
 	poll.NoError(w.t, time.Minute, "the replicas to settle", func() error {
 		h := w.primaryClaim()

@@ -136,7 +136,7 @@ func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function s
 
 	ctx, cancel := context.WithTimeout(ctx, standbyTimeout)
 	defer cancel()
-	type keptBucket struct { // the relevant fields of kv.Kept
+	type keptBucket struct { // the relevant fields of perigee.KeptStore
 		Role   string `json:"role"`
 		Number uint64 `json:"number"`
 	}

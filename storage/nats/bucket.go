@@ -17,20 +17,17 @@ import (
 
 // Info is the metadata stored with a bucket. This package interprets only Limits.
 type Info struct {
-	Function string `json:"function"`
-	Name     string `json:"name"`
-	Limits   Limits `json:"limits"`
-	Number   uint64 `json:"number"`            // generation of the primary whose writes the bucket contains
-	Copied   uint64 `json:"copied,omitempty"`  // on a standby: the next sequence number to copy from the primary, as of this update
-	Noted    int64  `json:"noted,omitempty"`   // when Copied was written, in Unix seconds; 0 if unknown
-	Partial  bool   `json:"partial,omitempty"` // on a standby: the initial copy has never completed
-	Role     string `json:"role,omitempty"`    // defined by the caller
-	Since    int64  `json:"since"`             // when the role began, in Unix seconds
-	Removed  int64  `json:"removed,omitempty"` // when the bucket stopped being used; 0 while it is in use
+	Function string               `json:"function"`
+	Name     string               `json:"name"`
+	Limits   perigee.BucketLimits `json:"limits"`
+	Number   uint64               `json:"number"`            // generation of the primary whose writes the bucket contains
+	Copied   uint64               `json:"copied,omitempty"`  // on a standby: the next sequence number to copy from the primary, as of this update
+	Noted    int64                `json:"noted,omitempty"`   // when Copied was written, in Unix seconds; 0 if unknown
+	Partial  bool                 `json:"partial,omitempty"` // on a standby: the initial copy has never completed
+	Role     string               `json:"role,omitempty"`    // defined by the caller
+	Since    int64                `json:"since"`             // when the role began, in Unix seconds
+	Removed  int64                `json:"removed,omitempty"` // when the bucket stopped being used; 0 while it is in use
 }
-
-// Limits holds a bucket's limits.
-type Limits = perigee.BucketLimits
 
 // Bucket is a set of keys with values. Its methods are safe for concurrent use.
 type Bucket struct {

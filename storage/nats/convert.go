@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -48,7 +49,7 @@ func EncodeEntry(e *store.Entry) *Entry {
 }
 
 // DecodeLimits converts a bucket's limits to the form of package store.
-func DecodeLimits(bucket string, l Limits) store.Limits {
+func DecodeLimits(bucket string, l perigee.BucketLimits) store.Limits {
 	return store.Limits{
 		Age:          l.Age,
 		Size:         l.Size,
@@ -59,6 +60,6 @@ func DecodeLimits(bucket string, l Limits) store.Limits {
 }
 
 // EncodeLimits converts a bucket's limits to the form of this package.
-func EncodeLimits(l store.Limits) Limits {
-	return Limits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
+func EncodeLimits(l store.Limits) perigee.BucketLimits {
+	return perigee.BucketLimits{Age: l.Age, Size: l.Size, History: l.History, Forget: l.TombstoneAge}
 }

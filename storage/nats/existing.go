@@ -12,6 +12,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // This file deals with NATS buckets that the operator has configured or that other clients write to.
@@ -20,14 +22,14 @@ import (
 // the manifest no longer names them.
 const limitsMetadataKey = "perigee.limits"
 
-func limitsMetadata(l Limits) string {
+func limitsMetadata(l perigee.BucketLimits) string {
 	text, _ := json.Marshal(l) // cannot fail, because Limits contains only numbers
 	return string(text)
 }
 
 // applyLimits changes the settings that the manifest names or used to name, and returns the resulting configuration.
-func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.StreamConfig, want Limits) (jetstream.StreamConfig, error) {
-	var applied Limits
+func applyLimits(ctx context.Context, js jetstream.JetStream, old jetstream.StreamConfig, want perigee.BucketLimits) (jetstream.StreamConfig, error) {
+	var applied perigee.BucketLimits
 	_ = json.Unmarshal([]byte(old.Metadata[limitsMetadataKey]), &applied) // without this metadata, all settings count as set by the operator
 	c := old
 	if want.Age != 0 || applied.Age != 0 {

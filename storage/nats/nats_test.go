@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee"
 )
 
 func open(t testing.TB, dir string) *Engine {
@@ -69,7 +71,7 @@ func TestKeysWithArbitraryBytesAreReadableAfterReopen(t *testing.T) {
 }
 
 func TestFullBucketRefusesWritesButAllowsDeletes(t *testing.T) {
-	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{Size: 64 << 10}})
+	b, err := open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{Size: 64 << 10}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +119,7 @@ func BenchmarkGet(b *testing.B) {
 
 // This must hold for any number of keys below a prefix.
 func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
-	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 1}}))
+	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: 1}}))
 	for i := range 1500 {
 		must(b.publish(b.encodeMessage(&Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})))
 	}
@@ -142,7 +144,7 @@ func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
 }
 
 func TestHistoryReturnsValuesLargerThanPage(t *testing.T) {
-	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: Limits{History: 3}}))
+	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: 3}}))
 	for range 5 {
 		must(b.Put(&Entry{Key: "a", Value: make([]byte, 3<<20)}))
 	}

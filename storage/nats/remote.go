@@ -14,6 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // RemoteConfig describes how to connect to an external NATS cluster with JetStream.
@@ -100,8 +102,8 @@ type RemoteBucket struct {
 	remote         *Remote
 	id             string
 	info           Info
-	manifestLimits Limits // the limits that the function's manifest declares
-	overrideLimits bool   // whether manifestLimits overrides the settings of an existing bucket
+	manifestLimits perigee.BucketLimits // the limits that the function's manifest declares
+	overrideLimits bool                 // whether manifestLimits overrides the settings of an existing bucket
 
 	unencodedKeyCheck sync.Once
 	hasUnencodedKeys  atomic.Bool // other NATS clients have written keys that are not in Perigee's encoding

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -193,7 +194,7 @@ func TestCorruptStreamConfigLosesNoData(t *testing.T) {
 func TestTombstonesExpireWithoutResurrectingValues(t *testing.T) {
 	for _, history := range []int{0, 2} {
 		e := open(t, t.TempDir())
-		b := must(e.Create(Info{Function: "f", Name: "b", Limits: Limits{History: history}}))
+		b := must(e.Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: history}}))
 		large := make([]byte, 3<<20) // each such value starts a new block
 		for _, entry := range []*Entry{
 			{Key: "stays", Value: large}, {Key: "beside it", Value: []byte("v")}, {Key: "alone", Value: large}, {Key: "last", Value: large},

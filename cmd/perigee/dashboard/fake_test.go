@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing/usage"
 	"github.com/perigee-edge/perigee/placement"
-	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -313,18 +312,18 @@ func (c *fakeCluster) Certs(context.Context) ([]admin.CertStatus, error) {
 
 func (c *fakeCluster) State(_ context.Context, function string) (admin.State, error) {
 	return admin.State{
-		Buckets: []kv.Kept{{Bucket: "carts", Node: "fra-1", Role: kv.KeptPrimary, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: kv.KeptCopy, Keys: 18204, Bytes: 41e6}},
-		Objects: []kv.Kept{
-			{Kind: kv.KindObjects, Bucket: "Basket", Node: "fra-1", Role: kv.KeptPrimary, Keys: 5120, Bytes: 63e6},
-			{Kind: kv.KindObjects, Bucket: "Basket", Node: "syd-1", Role: kv.KeptPrimary, Keys: 730, Bytes: 9e6, Cell: 1},
+		Buckets: []perigee.KeptStore{{Bucket: "carts", Node: "fra-1", Role: kv.KeptPrimary, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: kv.KeptCopy, Keys: 18204, Bytes: 41e6}},
+		Objects: []perigee.KeptStore{
+			{Kind: perigee.KindObjects, Bucket: "Basket", Node: "fra-1", Role: kv.KeptPrimary, Keys: 5120, Bytes: 63e6},
+			{Kind: perigee.KindObjects, Bucket: "Basket", Node: "syd-1", Role: kv.KeptPrimary, Keys: 730, Bytes: 9e6, Cell: 1},
 		},
 		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StatePrimary: admin.StatePrimary{
 			Primary:     perigee.Primary{Node: "syd-1"},
-			Replication: &group.Replication{Guarantee: group.GuaranteeMajority, Replicas: []group.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
+			Replication: &perigee.Replication{Guarantee: perigee.GuaranteeMajority, Replicas: []perigee.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
 			Warnings:    []string{"the replica of the state of " + function + "@1 on wdc-1 is unreachable"},
 		}}},
-		Primaries: map[string]admin.StatePrimary{function: {Primary: perigee.Primary{Node: "fra-1"}, Replication: &group.Replication{
-			Guarantee: group.GuaranteeMajority, WriteLatency: 91e6, Replicas: []group.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
+		Primaries: map[string]admin.StatePrimary{function: {Primary: perigee.Primary{Node: "fra-1"}, Replication: &perigee.Replication{
+			Guarantee: perigee.GuaranteeMajority, WriteLatency: 91e6, Replicas: []perigee.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},
 	}, c.call()
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing/usage"
-	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // functionView is the data of a function's page.
@@ -168,7 +167,7 @@ func stateTab(v *visit, f *admin.FunctionStatus) page {
 		State         result[admin.State]
 		Primary       *admin.StatePrimary // nil = no primary
 		Cells         []admin.StateCell
-		Own, Internal []kv.Kept
+		Own, Internal []perigee.KeptStore
 		Queues        result[[]admin.QueueStatus]
 		Schedules     result[[]admin.ScheduleStatus]
 	}{

@@ -41,10 +41,10 @@ type keptStores struct {
 }
 
 func (k *keptStores) file(function, kind, name string) string {
-	if kind == kv.KindSQL {
+	if kind == perigee.KindSQL {
 		return filepath.Join(k.dir, function, name+".sqlite3")
 	}
-	if kind == kv.KindObjects {
+	if kind == perigee.KindObjects {
 		return filepath.Join(k.dir, function, "objects", url.PathEscape(name)+".tar")
 	}
 	return filepath.Join(k.dir, function, name+".tar")
@@ -221,7 +221,7 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 
 		path, version := k.file(store.Function, store.Kind, store.Bucket), versionOf(s, store)
 		saved, loaded := k.saved[path]
-		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == kv.KindBlob)) {
+		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == perigee.KindBlob)) {
 			continue
 		}
 		if failure := k.saveFile(ctx, s, store, path); failure != nil {
@@ -238,10 +238,12 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	return err
 }
 
-func isAtPrimary(k kv.Kept) bool { return k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved }
+func isAtPrimary(k perigee.KeptStore) bool {
+	return k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved
+}
 
 // versionOf returns a text that changes with a store, in any of its cells.
-func versionOf(s admin.State, store kv.Kept) (version string) {
+func versionOf(s admin.State, store perigee.KeptStore) (version string) {
 	for _, k := range s.All() {
 		if k.Function == store.Function && k.ID == store.ID && isAtPrimary(k) {
 			version += fmt.Sprintln(k.Cell, k.Bookmark, k.Keys, k.Bytes)
@@ -250,14 +252,14 @@ func versionOf(s admin.State, store kv.Kept) (version string) {
 	return version
 }
 
-func (k *keptStores) saveFile(ctx context.Context, s admin.State, store kv.Kept, path string) error {
-	if store.Kind == kv.KindSQL && store.Bytes == 0 {
+func (k *keptStores) saveFile(ctx context.Context, s admin.State, store perigee.KeptStore, path string) error {
+	if store.Kind == perigee.KindSQL && store.Bytes == 0 {
 		return nil // nothing was ever written
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	if store.Kind == kv.KindObjects {
+	if store.Kind == perigee.KindObjects {
 		ctx, hangUpAll := context.WithCancel(ctx)
 		defer hangUpAll()
 		export := remote.ObjectExport{

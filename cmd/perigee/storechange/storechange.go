@@ -104,7 +104,7 @@ func Removal(m *perigee.Manifest, now time.Time) string {
 }
 
 // Find returns the entry of a store on its primary, or else on a replica. The sizes of a namespace are the sums over its cells.
-func Find(s admin.State, kind, stored string) (found kv.Kept, ok bool) {
+func Find(s admin.State, kind, stored string) (found perigee.KeptStore, ok bool) {
 	counted := map[uint16]bool{}
 	for _, role := range []string{kv.KeptNATS, kv.KeptPrimary, kv.KeptRemoved, kv.KeptCopy} {
 		for _, k := range s.All() {

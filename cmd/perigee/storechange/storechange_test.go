@@ -21,10 +21,10 @@ func (c cluster) State(context.Context, string) (s admin.State, _ error) {
 	if c.err != nil {
 		return s, c.err
 	}
-	kept := func(kind string) []kv.Kept {
-		return []kv.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: kv.KeptPrimary, Keys: 1, Bytes: 2048}}
+	kept := func(kind string) []perigee.KeptStore {
+		return []perigee.KeptStore{{Function: "shop", Kind: kind, Bucket: "a", Role: kv.KeptPrimary, Keys: 1, Bytes: 2048}}
 	}
-	return admin.State{Buckets: kept(""), Databases: kept(kv.KindSQL), Blobs: kept(kv.KindBlob), Objects: kept(kv.KindObjects)}, nil
+	return admin.State{Buckets: kept(""), Databases: kept(perigee.KindSQL), Blobs: kept(perigee.KindBlob), Objects: kept(perigee.KindObjects)}, nil
 }
 
 func (c cluster) Queues(context.Context, string) ([]admin.QueueStatus, error) {

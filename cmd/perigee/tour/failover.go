@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
@@ -62,12 +62,12 @@ func Failover(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 }
 
 // awaitThreeReplicas waits until the counter has three voters that are up to date.
-func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*group.Replication, error) {
+func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*perigee.Replication, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for {
 		r, err := f.Operator().StateReplication(ctx, CounterFunction)
-		if r != nil && r.Guarantee == group.GuaranteeMajority && !r.Changing && !slices.ContainsFunc(r.Replicas, func(c group.Replica) bool { return !c.Current }) {
+		if r != nil && r.Guarantee == perigee.GuaranteeMajority && !r.Changing && !slices.ContainsFunc(r.Replicas, func(c perigee.Replica) bool { return !c.Current }) {
 			return r, nil
 		}
 		select {

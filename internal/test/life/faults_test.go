@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/clockoffset"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -100,7 +100,7 @@ func (r *run) loseMajority() {
 	r.await("three replicas", func() error {
 		g := r.state().Primaries[club].Replication
 		replicas = filter(r.fleet.members(), func(m *machine) bool {
-			return g != nil && slices.ContainsFunc(g.Replicas, func(c group.Replica) bool { return c.Node == m.ID })
+			return g != nil && slices.ContainsFunc(g.Replicas, func(c perigee.Replica) bool { return c.Node == m.ID })
 		})
 		return errorIf(len(replicas) != 3, "the state has %v", g)
 	})

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 const (
@@ -157,7 +157,7 @@ func (r *run) checkReplicas() error {
 	want := min(3, len(r.fleet.members()))
 	for name, primary := range r.state().Groups() {
 		g := primary.Replication
-		if g == nil || g.Changing || len(filter(g.Replicas, func(c group.Replica) bool { return c.Current })) < want {
+		if g == nil || g.Changing || len(filter(g.Replicas, func(c perigee.Replica) bool { return c.Current })) < want {
 			return fmt.Errorf("%s does not have %d current replicas: %v", name, want, g)
 		}
 	}

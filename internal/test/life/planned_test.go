@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee"
 )
 
 const retirementTarget = 10 * time.Minute
@@ -48,7 +48,7 @@ func (r *run) retireCells() {
 	}
 	r.logf("ending with %s", r.layout())
 	r.check("empty_groups", cells, filter(slices.Sorted(maps.Keys(s.Cells)), func(name string) bool {
-		return !slices.ContainsFunc(s.Objects, func(k kv.Kept) bool { return k.Group() == name && k.Keys > 0 })
+		return !slices.ContainsFunc(s.Objects, func(k perigee.KeptStore) bool { return k.Group() == name && k.Keys > 0 })
 	}))
 	r.perigee("backup", "status", "--wait", patience.String())
 	r.perigee("backup", "verify", "s3:vault")

@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // patience limits every wait. It is far more than a busy machine needs.
@@ -119,7 +118,7 @@ func (s *shop) settle(t *testing.T) (primary *devcluster.Member) {
 	return primary
 }
 
-func currentVoters(r *group.Replication) (n int) {
+func currentVoters(r *perigee.Replication) (n int) {
 	if r == nil || r.Changing {
 		return 0
 	}

@@ -185,7 +185,7 @@ func (c *Cluster) AwaitMajority(function string) {
 			return fmt.Errorf("the primary does not run: %+v", h)
 		}
 		r, err := c.process(h.Node).state.Groups.Replication(c.t.Context(), group.KeyNamed(function))
-		if err != nil || r.Changing || r.Guarantee != group.GuaranteeMajority {
+		if err != nil || r.Changing || r.Guarantee != perigee.GuaranteeMajority {
 			return fmt.Errorf("%+v, %v", r, err)
 		}
 		return nil

@@ -14,7 +14,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 // ClusterConfig describes a cluster of real nodes on this machine.
@@ -132,7 +131,7 @@ func (c *Cluster) WaitReplicated(ctx context.Context, function string) (primary 
 		if err != nil {
 			return err
 		}
-		if r == nil || r.Changing || len(r.Replicas) != len(c.machines) || slices.ContainsFunc(r.Replicas, func(r group.Replica) bool { return !r.Voter || !r.Current }) {
+		if r == nil || r.Changing || len(r.Replicas) != len(c.machines) || slices.ContainsFunc(r.Replicas, func(r perigee.Replica) bool { return !r.Voter || !r.Current }) {
 			return fmt.Errorf("the state of %s is not replicated to all nodes: %#v", function, r)
 		}
 		primary = slices.IndexFunc(c.machines, func(m *nodeProcess) bool { return m.id == r.Primary })

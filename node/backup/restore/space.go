@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
-// SpaceOf returns the size and the limit of a bucket or a blob store, given its kv.Kept.Kind and its stored name. The limit is
+// SpaceOf returns the size and the limit of a bucket or a blob store, given its perigee.KeptStore.Kind and its stored name. The limit is
 // the manifest's, because a store that was never written may not be listed. A store outside the nodes has none that is known.
 func SpaceOf(s admin.State, m *perigee.Manifest, kind, stored string) (space Space) {
 	switch own, ok := manifest.ListedKind(kind).StoredAs(m, stored); {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/store"
@@ -18,17 +19,17 @@ import (
 
 // Store is one bucket, database or blob store in a backup.
 type Store struct {
-	kv.Kept
+	perigee.KeptStore
 	data Data
 }
 
-// Store finds a store by its kv.Kept.Kind and its stored name.
+// Store finds a store by its perigee.KeptStore.Kind and its stored name.
 func (d Data) Store(kind, name string) (Store, error) {
 	stores, err := d.Stores()
 	if err != nil {
 		return Store{}, err
 	}
-	i := slices.IndexFunc(stores, func(k kv.Kept) bool { return k.Kind == kind && k.Bucket == name })
+	i := slices.IndexFunc(stores, func(k perigee.KeptStore) bool { return k.Kind == kind && k.Bucket == name })
 	if i < 0 {
 		var names []string
 		for _, k := range stores {
@@ -44,7 +45,7 @@ func (d Data) Store(kind, name string) (Store, error) {
 
 // Export passes the store to use, in the format of `perigee state export`.
 func (s Store) Export(use func(io.Reader) error) error {
-	return pipe(func(w io.Writer) error { return s.data.Export(s.Kept, w) }, use)
+	return pipe(func(w io.Writer) error { return s.data.Export(s.KeptStore, w) }, use)
 }
 
 // pipe returns when both functions have. An error of write reaches read.
@@ -68,7 +69,7 @@ func (s Store) BucketChanges(ctx context.Context, live kv.Bucket, key string, us
 		if err := s.data.DB().View(func(tx *store.Tx) error { return s.writeDeletions(ctx, tx, live, w) }); err != nil {
 			return err
 		}
-		return s.data.Export(s.Kept, w)
+		return s.data.Export(s.KeptStore, w)
 	}, use)
 }
 

@@ -19,7 +19,7 @@ import (
 // StoreOptions selects a store, or one of its items.
 type StoreOptions struct {
 	Live         *perigee.Manifest
-	Kind         string // see kv.Kept
+	Kind         string // see perigee.KeptStore
 	Name, Stored string // the declared and the stored name
 	Item         string // the key of one value or blob; "" = all
 	UndoPath     string // a new file for the replaced values or blobs; "" = none
@@ -79,9 +79,9 @@ type Database interface {
 }
 
 // RestoreDatabase replaces one database in a transaction. The function keeps running, and its other stores are not touched.
-func (c *Cluster) RestoreDatabase(ctx context.Context, source *Source, o StoreOptions, db Database) (restored kv.Kept, r sqlapi.Replacement, err error) {
+func (c *Cluster) RestoreDatabase(ctx context.Context, source *Source, o StoreOptions, db Database) (restored perigee.KeptStore, r sqlapi.Replacement, err error) {
 	err = c.withStore(ctx, source, o, func(saved Store) error {
-		restored = saved.Kept
+		restored = saved.KeptStore
 		if _, err := db.Bookmark(ctx, ""); err != nil { // so that no data is sent to a node that refuses it
 			return err
 		}
@@ -107,7 +107,7 @@ type RestoredItems struct {
 func (c *Cluster) RestoreItems(ctx context.Context, source *Source, o StoreOptions) (r RestoredItems, err error) {
 	err = c.withStore(ctx, source, o, func(saved Store) error {
 		revert := c.revertBucket
-		if o.Kind == kv.KindBlob {
+		if o.Kind == perigee.KindBlob {
 			revert = c.revertBlobs
 		} else if ttl := o.Live.State[o.Name].TTL; isShorter(ttl, perigee.Duration(saved.Limits.Age)) {
 			c.Warn("the live revision gives the bucket %s a shorter ttl, so the restored values expire after %v: deploy another ttl first, or leave out --store", o.Name, ttl)

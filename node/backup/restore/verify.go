@@ -152,7 +152,7 @@ func (v Verifier) verifyState(ctx context.Context, data Data, verdict *Verdict) 
 		switch {
 		case k.Location != "":
 			continue
-		case k.Kind == kv.KindSQL:
+		case k.Kind == perigee.KindSQL:
 			err = v.verifyDatabase(ctx, data, k)
 		default:
 			err = data.Export(k, io.Discard)
@@ -166,7 +166,7 @@ func (v Verifier) verifyState(ctx context.Context, data Data, verdict *Verdict) 
 	return data.DB().Verify()
 }
 
-func (v Verifier) verifyDatabase(ctx context.Context, data Data, k kv.Kept) error {
+func (v Verifier) verifyDatabase(ctx context.Context, data Data, k perigee.KeptStore) error {
 	f, err := os.Create(filepath.Join(data.DB().Dir(), "export"))
 	if err != nil {
 		return err

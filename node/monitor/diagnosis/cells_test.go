@@ -19,15 +19,15 @@ func withCell(cell perigee.Cell, ids ...perigee.NodeID) *StateSurvey {
 	}
 	s.View.Desired.Primaries["shop"][0].Cells = &perigee.CellRegistry{Cells: []perigee.Cell{cell}}
 	s.View.Desired.CellPrimaries = map[perigee.CellKey][]*perigee.Primary{perigee.CellKey(key): {{Node: ids[0], Number: 1 << 50}}}
-	var members []group.Replica
+	var members []perigee.Replica
 	for _, id := range ids {
-		members = append(members, group.Replica{Node: id, Voter: true, Current: true})
+		members = append(members, perigee.Replica{Node: id, Voter: true, Current: true})
 	}
 	for i, id := range ids {
 		s.View.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: "fra"}, State: perigee.NodeAlive}
 		r := group.LocalReplica{Group: 1, Term: 1, Members: members, Leader: ids[0]}
 		if i == 0 {
-			r.Replication = &group.Replication{Primary: id, Replicas: members}
+			r.Replication = &perigee.Replication{Primary: id, Replicas: members}
 		}
 		s.Reports[id] = group.Report{Cells: map[string]group.LocalReplica{key.String(): r}}
 	}

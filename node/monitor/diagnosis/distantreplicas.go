@@ -44,7 +44,7 @@ func (s *StateSurvey) replicaAdvice(fn *perigee.Function) (wait time.Duration, a
 	}
 	r := s.replication(fn.Name)
 	// While a replica is missing or moving, the wait is temporary and has its own warning.
-	if r == nil || r.Changing || slices.ContainsFunc(r.Replicas, func(c group.Replica) bool { return !c.Current }) {
+	if r == nil || r.Changing || slices.ContainsFunc(r.Replicas, func(c perigee.Replica) bool { return !c.Current }) {
 		return 0, ""
 	}
 	wait, primary := time.Duration(r.WriteLatency), s.View.Observed.Nodes[r.Primary]
@@ -130,8 +130,8 @@ func (s *StateSurvey) asyncRemedy(fn *perigee.Function) string {
 }
 
 // readWaitAdvice says which reads wait for the same replica, and how to get a lease for them. It returns "" if none do.
-func readWaitAdvice(m *perigee.Manifest, r *group.Replication) string {
-	if r.Guarantee != group.GuaranteeMajority { // a sole voter asks nobody
+func readWaitAdvice(m *perigee.Manifest, r *perigee.Replication) string {
+	if r.Guarantee != perigee.GuaranteeMajority { // a sole voter asks nobody
 		return ""
 	}
 	var lines []string

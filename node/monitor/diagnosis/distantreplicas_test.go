@@ -8,7 +8,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func acrossOceans(functions ...string) *StateSurvey {
@@ -66,7 +65,7 @@ func TestDistantReplicaHintSaysWhichReadsWait(t *testing.T) {
 		"single":    {func() { m.Isolation = "single" }, "as long", "to get one"},
 		"standby": {func() {
 			m.Reads = "strict"
-			s.ReplicaOn("a", "shop").Replication.Guarantee = group.GuaranteeStandby
+			s.ReplicaOn("a", "shop").Replication.Guarantee = perigee.GuaranteeStandby
 		}, "async", "as long"},
 		"objects":   {func() { m.Objects = map[string]perigee.ObjectClass{"Room": {}} }, "even if it only reads", "lease"},
 		"SQL":       {func() { withSQL("app.js", "") }, "clients, set `reads", "as long"},

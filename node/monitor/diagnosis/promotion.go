@@ -25,7 +25,7 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StatePrimary, at 
 	_, primaryErr := group.KeyNamed(function).Primary(s.View) // set if the placement forbids the primary
 	switch {
 	case primary == "" || (force && (at != primary || s.RivalPrimaries(function) != nil)):
-	case at == primary || (at == "" && h.Replication.Guarantee == group.GuaranteeMajority):
+	case at == primary || (at == "" && h.Replication.Guarantee == perigee.GuaranteeMajority):
 		return primary, false, nil
 	case primaryErr == nil:
 		return "", false, fmt.Errorf("its primary %s is up: use `perigee state move %s NODE`, which loses no writes, or --force to fail over anyway", primary, function)
@@ -46,7 +46,7 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StatePrimary, at 
 }
 
 // canElect reports whether a majority of the voters is working. r may be nil.
-func (s *StateSurvey) canElect(r *group.Replication, function string) bool {
+func (s *StateSurvey) canElect(r *perigee.Replication, function string) bool {
 	if r == nil {
 		return false
 	}

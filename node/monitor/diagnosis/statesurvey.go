@@ -28,7 +28,7 @@ func (s *StateSurvey) isUp(id perigee.NodeID) bool { return IsNodeUp(s.View, id)
 func (s *StateSurvey) IsSlow(id perigee.NodeID) bool { return s.Silent[id] && IsNodeUp(s.View, id) }
 
 // slowVoter returns a slow node that might be the primary or complete a majority, or "". r may be nil.
-func (s *StateSurvey) slowVoter(h *perigee.Primary, r *group.Replication) perigee.NodeID {
+func (s *StateSurvey) slowVoter(h *perigee.Primary, r *perigee.Replication) perigee.NodeID {
 	if s.IsSlow(h.Node) {
 		return h.Node
 	}
@@ -97,8 +97,8 @@ func (s *StateSurvey) Lost(function string) (lost bool, primary perigee.NodeID) 
 
 // replication describes a function's replicas, or returns nil if no running node knows them. Primary is "" if there is
 // no working primary.
-func (s *StateSurvey) replication(function string) *group.Replication {
-	var r *group.Replication
+func (s *StateSurvey) replication(function string) *perigee.Replication {
+	var r *perigee.Replication
 	var newest group.LocalReplica
 	copies := s.copies(function)
 	for _, id := range copies { // a deposed primary may not have noticed yet
@@ -126,9 +126,9 @@ func (s *StateSurvey) replication(function string) *group.Replication {
 }
 
 // replicationSeenBy describes a group whose primary did not report.
-func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *group.Replication {
+func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *perigee.Replication {
 	c := s.ReplicaOn(id, function)
-	r := &group.Replication{Guarantee: group.GuaranteeSingle}
+	r := &perigee.Replication{Guarantee: perigee.GuaranteeSingle}
 	if _, reported := s.Reports[c.Leader]; !reported { // otherwise that node has said that it is not the primary
 		r.Primary = c.Leader
 	}
@@ -138,16 +138,16 @@ func (s *StateSurvey) replicationSeenBy(id perigee.NodeID, function string) *gro
 	}
 	switch _, voters := s.countVoters(r, function); {
 	case voters > 1:
-		r.Guarantee = group.GuaranteeMajority
+		r.Guarantee = perigee.GuaranteeMajority
 	case len(r.Replicas) > 1 && c.Async:
-		r.Guarantee = group.GuaranteeAsync
+		r.Guarantee = perigee.GuaranteeAsync
 	case len(r.Replicas) > 1:
-		r.Guarantee = group.GuaranteeStandby
+		r.Guarantee = perigee.GuaranteeStandby
 	}
 	return r
 }
 
-func (s *StateSurvey) countVoters(r *group.Replication, function string) (up, all int) {
+func (s *StateSurvey) countVoters(r *perigee.Replication, function string) (up, all int) {
 	for _, c := range r.Replicas {
 		if !c.Voter {
 			continue
@@ -198,7 +198,7 @@ func (s *StateSurvey) Primary(function string) admin.StatePrimary {
 }
 
 // outage explains why a function's state has no primary, and what to do. r is nil if no running node reported a copy.
-func (s *StateSurvey) outage(function string, h *perigee.Primary, r *group.Replication) string {
+func (s *StateSurvey) outage(function string, h *perigee.Primary, r *perigee.Replication) string {
 	var down []string
 	up, voters := 0, 0
 	if r != nil {

@@ -21,7 +21,7 @@ func threeReplicas(functions ...string) *StateSurvey {
 		},
 		Reports: map[perigee.NodeID]group.Report{}, Silent: map[perigee.NodeID]bool{},
 	}
-	members := []group.Replica{{Node: "a", Voter: true, Current: true}, {Node: "b", Voter: true, Current: true}, {Node: "c", Voter: true, Current: true}}
+	members := []perigee.Replica{{Node: "a", Voter: true, Current: true}, {Node: "b", Voter: true, Current: true}, {Node: "c", Voter: true, Current: true}}
 	for _, m := range members {
 		s.View.Observed.Nodes[m.Node] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: m.Node, Region: "fra"}, State: perigee.NodeAlive}
 		s.Reports[m.Node] = group.Report{Functions: map[string]group.LocalReplica{}}
@@ -30,7 +30,7 @@ func threeReplicas(functions ...string) *StateSurvey {
 			s.View.Desired.Primaries[name] = []*perigee.Primary{{Node: "a", Standby: "b", Number: 1 << 50}}
 			r := group.LocalReplica{Group: 1, Term: 1, Applied: 5, Members: members, Leader: "a"}
 			if m.Node == "a" {
-				r.Replication = &group.Replication{Guarantee: group.GuaranteeMajority, Primary: "a", Replicas: members}
+				r.Replication = &perigee.Replication{Guarantee: perigee.GuaranteeMajority, Primary: "a", Replicas: members}
 			}
 			s.Reports[m.Node].Functions[name] = r
 		}
@@ -119,7 +119,7 @@ func TestTwoStatePrimariesAreReportedAsCritical(t *testing.T) {
 	if got := s.ForkProblems(""); got != nil {
 		t.Errorf("a deposed leader counts as a primary: %v", got)
 	}
-	s.alter("c", func(r *group.LocalReplica) { r.Members = []group.Replica{{Node: "c", Voter: true}} })
+	s.alter("c", func(r *group.LocalReplica) { r.Members = []perigee.Replica{{Node: "c", Voter: true}} })
 	if h := admin.NewHealth(s.warnings(time.Now())); h.Verdict != admin.VerdictCritical || h.Summary != "the state of shop has two primaries" {
 		t.Errorf("%+v", h)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
 )
@@ -191,7 +192,7 @@ func Abbreviate(names []string) string {
 }
 
 // lostVoters says what has happened to each replica that cannot vote, such as "a is down and b was removed".
-func (s *StateSurvey) lostVoters(r *group.Replication, function string) string {
+func (s *StateSurvey) lostVoters(r *perigee.Replication, function string) string {
 	var causes []string
 	for _, c := range r.Replicas {
 		switch local := s.ReplicaOn(c.Node, function); {

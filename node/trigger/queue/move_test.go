@@ -191,7 +191,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 			return false
 		}
 		list, err := standby.state.Kept("digest")
-		return err == nil && slices.ContainsFunc(list, func(k kv.Kept) bool { return k.Bucket == kv.Messages && k.Whole.After(written) })
+		return err == nil && slices.ContainsFunc(list, func(k perigee.KeptStore) bool { return k.Bucket == kv.Messages && k.Whole.After(written) })
 	})
 	c.nodes[old.Node].silent.Store(true)
 	if err := c.nodes[c.primaryClaim().Standby].state.Groups.Promote(t.Context(), group.KeyNamed("digest"), false); err != nil {

@@ -46,7 +46,7 @@ func (s *story) put(via *cluster.Member, key string, value []byte) {
 }
 
 // keeps waits until a node has the bucket in the given role, with the given number of keys.
-func (s *story) keeps(m *cluster.Member, role string, keys int) (kept kv.Kept) {
+func (s *story) keeps(m *cluster.Member, role string, keys int) (kept perigee.KeptStore) {
 	s.Helper()
 	s.until(time.Minute, fmt.Sprintf("%s has %d keys as %q", m.ID, keys, role), func() error {
 		all, err := m.Client.State(s.Context(), "shop")

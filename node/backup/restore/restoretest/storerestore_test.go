@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/node/backup/restore"
 	"github.com/perigee-edge/perigee/node/devcluster"
@@ -77,7 +78,7 @@ func TestBlobsThatExceedALimitChangeNothing(t *testing.T) {
 	load := func(undo *os.File, archive io.Reader) error {
 		present, err := w.operator.State(w.ctx, "shop")
 		w.must(err)
-		_, err = restore.ImportBlobs(send, restore.SpaceOf(present, &w.function().Live.Manifest, kv.KindBlob, "photos"), undo, archive)
+		_, err = restore.ImportBlobs(send, restore.SpaceOf(present, &w.function().Live.Manifest, perigee.KindBlob, "photos"), undo, archive)
 		return err
 	}
 	archive := func(files ...tar.Header) io.Reader {
