@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -34,15 +35,9 @@ const (
 )
 
 func (l Limits) withDefaults() Limits {
-	if l.Wasm == 0 {
-		l.Wasm = MaxWasm
-	}
-	if l.Files == 0 {
-		l.Files = MaxFiles
-	}
-	if l.Entries == 0 {
-		l.Entries = MaxEntries
-	}
+	l.Wasm = cmp.Or(l.Wasm, MaxWasm)
+	l.Files = cmp.Or(l.Files, MaxFiles)
+	l.Entries = cmp.Or(l.Entries, MaxEntries)
 	return l
 }
 

@@ -20,9 +20,7 @@ func (c *manifestChecker) checkBlobStores(m *perigee.Manifest) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Blobs)) {
 		key, b := "blob."+name, m.Blobs[name]
-		if err := perigee.CheckLabel(name); err != nil {
-			c.addProblem(key, "%v", err)
-		}
+		c.addIfError(key, perigee.CheckLabel(name))
 		if b.Reads == "local" && b.Store != "" {
 			c.addProblem(key+".reads", "only a function's own store on the nodes can be read locally: remove this key")
 		}

@@ -122,11 +122,16 @@ func (c *manifestChecker) addProblem(key, format string, args ...any) {
 	c.problems.Add(key, format, args...)
 }
 
+// addIfError records the result of a check of one key, if the check failed.
+func (c *manifestChecker) addIfError(key string, err error) {
+	if err != nil {
+		c.addProblem(key, "%v", err)
+	}
+}
+
 // checkTopLevelKeys checks the keys that precede the manifest's first table, and the budget.
 func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
-	if err := perigee.CheckLabel(m.Name); err != nil {
-		c.addProblem("name", "%v", err)
-	}
+	c.addIfError("name", perigee.CheckLabel(m.Name))
 
 	// The key compatibility names a Perigee release, which this binary must know.
 	if err := manifest.CheckCompatibility(m.Compatibility); m.Compatibility != "" && err != nil {
@@ -142,14 +147,10 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkSourceOrModule(m)
 
 	if m.Files != "" {
-		if err := checkPath(m.Files); err != nil {
-			c.addProblem("files", "%v", err)
-		}
+		c.addIfError("files", checkPath(m.Files))
 	}
 	if m.Health != "" {
-		if err := checkRoutePath(m.Health); err != nil {
-			c.addProblem("health", "%v", err)
-		}
+		c.addIfError("health", checkRoutePath(m.Health))
 	}
 
 	for _, kind := range slices.Sorted(maps.Keys(m.Adopt)) {
@@ -187,17 +188,13 @@ func (c *manifestChecker) checkSourceOrModule(m *perigee.Manifest) {
 	case m.Wasm == "":
 		c.addProblem("wasm", "the program is missing: set source to its entry file, set wasm to its module, or add [container]")
 	default:
-		if err := checkPath(m.Wasm); err != nil {
-			c.addProblem("wasm", "%v", err)
-		}
+		c.addIfError("wasm", checkPath(m.Wasm))
 	}
 }
 
 // checkSource checks the keys of a function that is deployed as source code.
 func (c *manifestChecker) checkSource(m *perigee.Manifest) {
-	if err := checkPath(m.Source); err != nil {
-		c.addProblem("source", "%v", err)
-	}
+	c.addIfError("source", checkPath(m.Source))
 	if m.Wasm != m.Source {
 		c.addProblem("wasm", "source and wasm are mutually exclusive: remove one of them")
 	}
@@ -291,9 +288,7 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 	for i, r := range routes {
 		key := fmt.Sprintf("route[%d]", i)
 		if r.Host != "" {
-			if err := manifest.CheckHost(r.Host); err != nil {
-				c.addProblem(key+".host", "%v", err)
-			}
+			c.addIfError(key+".host", manifest.CheckHost(r.Host))
 		}
 		if err := checkRoutePath(r.Path); r.Path != "" && err != nil {
 			c.addProblem(key+".path", "%v", err)
@@ -433,9 +428,7 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		key, b := "state."+name, all[name]
-		if err := perigee.CheckLabel(name); err != nil {
-			c.addProblem(key, "%v", err)
-		}
+		c.addIfError(key, perigee.CheckLabel(name))
 		c.checkEmptyOrOneOf(key+".store", b.Store, perigee.StoreNATS)
 		if b.Reads == "local" && b.Store == perigee.StoreNATS {
 			c.addProblem(key+".reads", "a bucket in NATS has no copies on the nodes: remove this key or store")
@@ -518,9 +511,7 @@ func (c *manifestChecker) checkCronTrigger(key string, t *perigee.Trigger) (id s
 
 // checkQueueTrigger checks a queue trigger. Queue names must be unique within a function.
 func (c *manifestChecker) checkQueueTrigger(key string, t *perigee.Trigger) (id string, ok bool) {
-	if err := perigee.CheckLabel(t.Queue); err != nil {
-		c.addProblem(key+".queue", "%v", err)
-	}
+	c.addIfError(key+".queue", perigee.CheckLabel(t.Queue))
 	for _, digest := range strings.Fields(t.Key) {
 		if b, err := hex.DecodeString(strings.TrimPrefix(digest, "sha256:")); err != nil || len(b) != sha256.Size || digest == hex.EncodeToString(b) {
 			c.addProblem(key+".key", "%s is not a valid key digest: generate a key and its digest with `perigee queue key`", quote(digest))

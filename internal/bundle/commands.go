@@ -32,8 +32,6 @@ func (c *manifestChecker) checkCommands(m *perigee.Manifest) {
 		c.addProblem("commands", "only a JavaScript function has to list the files that commands can run: remove the key")
 	}
 	for i, pattern := range m.Commands {
-		if err := checkPath(pattern); err != nil {
-			c.addProblem(fmt.Sprintf("commands[%d]", i), "%v", err)
-		}
+		c.addIfError(fmt.Sprintf("commands[%d]", i), checkPath(pattern))
 	}
 }

@@ -102,15 +102,9 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 		c.addProblem("container.add", "%v", err)
 	}
 
-	if err := command.CheckArgs(container.Entrypoint); err != nil {
-		c.addProblem("container.entrypoint", "%v", err)
-	}
-	if err := command.CheckArgs(container.RunEntrypoint); err != nil {
-		c.addProblem("container.run_entrypoint", "%v", err)
-	}
-	if err := command.CheckArgs(container.Command); err != nil {
-		c.addProblem("container.command", "%v", err)
-	}
+	c.addIfError("container.entrypoint", command.CheckArgs(container.Entrypoint))
+	c.addIfError("container.run_entrypoint", command.CheckArgs(container.RunEntrypoint))
+	c.addIfError("container.command", command.CheckArgs(container.Command))
 	if container.Workdir != "" {
 		c.checkImagePath("container.workdir", container.Workdir)
 	}

@@ -38,9 +38,7 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 	databaseByFile := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		key, d := "sql."+name, m.SQL[name]
-		if err := perigee.CheckLabel(name); err != nil {
-			c.addProblem(key, "%v", err)
-		}
+		c.addIfError(key, perigee.CheckLabel(name))
 
 		file := d.File
 		if file != "" {

@@ -86,11 +86,7 @@ func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, pr
 	noteExplicitTimeout(m, doc, prefix)
 	if doc.Has(prefix + "on") {
 		m.On = slices.Clone(m.On)
-		for i := range m.On {
-			if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("%son[%d].retry", prefix, i)) {
-				t.Retry = perigee.NoRetry
-			}
-		}
+		noteDisabledRetries(m, doc, prefix)
 	}
 }
 
@@ -281,9 +277,7 @@ func (c *manifestChecker) checkEnvironment(m *perigee.Manifest) {
 	if e == (perigee.Environment{}) {
 		return
 	}
-	if err := errors.Join(perigee.CheckLabel(e.Of), perigee.CheckLabel(e.Name)); err != nil {
-		c.addProblem("environments", "%v", err)
-	}
+	c.addIfError("environments", errors.Join(perigee.CheckLabel(e.Of), perigee.CheckLabel(e.Name)))
 	if !e.IsPreview() {
 		return
 	}

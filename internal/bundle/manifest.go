@@ -76,12 +76,17 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 	}
 	noteExplicitTimeout(&m, doc, "")
 	applyContainerDefaults(&m, doc)
+	noteDisabledRetries(&m, doc, "")
+	return &m, doc, nil
+}
+
+// noteDisabledRetries tells a written retry = 0 from an absent key, which selects the default.
+func noteDisabledRetries(m *perigee.Manifest, doc *strict.Doc, prefix string) {
 	for i := range m.On {
-		if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("on[%d].retry", i)) {
+		if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("%son[%d].retry", prefix, i)) {
 			t.Retry = perigee.NoRetry
 		}
 	}
-	return &m, doc, nil
 }
 
 // checkWrittenCompatibility checks the retired key in the table with this prefix. CheckManifest must not, because a stored

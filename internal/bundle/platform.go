@@ -19,9 +19,7 @@ func isSite(m *perigee.Manifest) bool { return m.Wasm == SiteWasm }
 func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	c.checkEmptyOrOneOf("lambda.http", m.Lambda.HTTP, "2.0", "1.0", "alb", "off")
 	for i, name := range m.Include {
-		if err := checkPath(name); err != nil {
-			c.addProblem(fmt.Sprintf("include[%d]", i), "%v", err)
-		}
+		c.addIfError(fmt.Sprintf("include[%d]", i), checkPath(name))
 	}
 
 	a := m.Assets

@@ -30,9 +30,7 @@ func (c *manifestChecker) checkRedirects(m *perigee.Manifest) {
 		case !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.RedirectStatus):
 			c.addProblem(key+".redirect_status", "%d is not the status of a redirect: use 301, 302, 303, 307 or 308", r.RedirectStatus)
 		default:
-			if err := manifest.CheckRedirect(m, r); err != nil {
-				c.addProblem(key+".redirect", "%v", err)
-			}
+			c.addIfError(key+".redirect", manifest.CheckRedirect(m, r))
 		}
 	}
 }

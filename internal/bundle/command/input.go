@@ -5,7 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // maxInputBytes keeps a Call below MaxCallBytes, although it encodes the data in base64 twice.
@@ -46,10 +47,8 @@ func sendPart(ctx context.Context, in Input, call func(context.Context, Input) (
 			return s.Done, nil
 		}
 
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, retryDelay) {
 			return false, context.Cause(ctx)
-		case <-time.After(retryDelay):
 		}
 	}
 }
