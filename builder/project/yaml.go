@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // yamlValue is a YAML value whose shape varies: a string, a list, a map or nil.
@@ -65,11 +67,7 @@ func (d yamlValue) keys() []string {
 
 // list returns the items of a list. Any other value counts as a list of one.
 func (d yamlValue) list() (items []yamlValue) {
-	values, isList := d.value.([]any)
-	if !isList && d.value != nil {
-		return []yamlValue{d}
-	}
-	for _, value := range values {
+	for _, value := range strict.ListOf(d.value) {
 		items = append(items, yamlValue{value})
 	}
 	return items

@@ -159,12 +159,7 @@ func (m *manifest) addComponents(app *App) error {
 
 // buildCommands converts a command or a list of commands to ones that run in the application's directory.
 func buildCommands(command any, workdir string) (steps []string, _ error) {
-	list, isList := command.([]any)
-	if !isList && command != nil {
-		list = []any{command}
-	}
-
-	for _, item := range list {
+	for _, item := range strict.ListOf(command) {
 		step, ok := item.(string)
 		if !ok {
 			return nil, errors.New("build.command must be a string or a list of strings")

@@ -89,7 +89,7 @@ func (c *Config) readFly(dir string) error {
 	for _, file := range f.Files {
 		c.addUnsupported("secrets", "%s: the file %s is not created: pass its content as a variable or a secret", flyFile, file.GuestPath)
 	}
-	for _, mount := range listOf(f.Mounts) {
+	for _, mount := range strict.ListOf(f.Mounts) {
 		if destination := textOrField(mount, "destination"); destination != "" {
 			c.Volumes = append(c.Volumes, Volume{flyFile, destination})
 		}
@@ -118,21 +118,16 @@ func flyCommand(value any) string {
 	if line, ok := value.(string); ok {
 		return line
 	}
-
-	var words []string
-	for _, item := range listOf(value) {
-		words = append(words, fmt.Sprint(item))
-	}
-	return command.Join(words)
+	return command.Join(strict.TextsOf(value))
 }
 
 var flyMemoryPattern = regexp.MustCompile(`^([\d.]+) ?(?:([mg])(?:i?b)?)?$`)
 
 // memoryMiB returns the most memory that a process group's machines declare, or 0.
 func (f flyConfig) memoryMiB(process string) (most int) {
-	for _, item := range slices.Concat(listOf(f.VM), listOf(f.Compute)) {
+	for _, item := range slices.Concat(strict.ListOf(f.VM), strict.ListOf(f.Compute)) {
 		vm, _ := item.(map[string]any)
-		if groups := listOf(vm["processes"]); len(groups) > 0 && !slices.Contains(groups, any(process)) {
+		if groups := strict.ListOf(vm["processes"]); len(groups) > 0 && !slices.Contains(groups, any(process)) {
 			continue
 		}
 
@@ -153,7 +148,7 @@ func (f flyConfig) memoryMiB(process string) (most int) {
 
 // healthPath returns the path of the first HTTP check on a service's port, or "".
 func (f flyConfig) healthPath(s flyService) string {
-	checks := slices.Concat(listOf(s.Checks), listOf(s.HTTPChecks))
+	checks := slices.Concat(strict.ListOf(s.Checks), strict.ListOf(s.HTTPChecks))
 	named, _ := f.Checks.(map[string]any)
 	for _, name := range slices.Sorted(maps.Keys(named)) {
 		if check, _ := named[name].(map[string]any); fmt.Sprint(check["port"]) == fmt.Sprint(s.InternalPort) {

@@ -126,18 +126,6 @@ func textOrField(value any, field string) string {
 	return text
 }
 
-// listOf returns the items of a value that is written either as a list, or as its only item.
-func listOf(value any) []any {
-	if list, ok := value.([]any); ok || value == nil {
-		return list
-	}
-	return []any{value}
-}
-
 func joinTexts(value any, separator string) string {
-	var texts []string
-	for _, item := range listOf(value) {
-		texts = append(texts, fmt.Sprint(item))
-	}
-	return strings.Join(texts, separator)
+	return strings.Join(strict.TextsOf(value), separator)
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // workflowExport is the value of Export.Type for a Workflow.
@@ -35,16 +37,7 @@ type Workflow struct {
 }
 
 // Crons returns the expressions of Schedules.
-func (s WorkflowSettings) Crons() (expressions []string) {
-	list, isList := s.Schedules.([]any)
-	if !isList && s.Schedules != nil {
-		list = []any{s.Schedules}
-	}
-	for _, expression := range list {
-		expressions = append(expressions, fmt.Sprint(expression))
-	}
-	return expressions
-}
+func (s WorkflowSettings) Crons() []string { return strict.TextsOf(s.Schedules) }
 
 // addExportedWorkflows appends the Workflows under exports to those with bindings.
 func (c *Config) addExportedWorkflows() {

@@ -114,6 +114,22 @@ func (c *keyChecker) checkItems(path string, value any, rule Rule) bool {
 	return isList
 }
 
+// ListOf returns the items of a decoded value that is written either as a list, or as its only item.
+func ListOf(value any) []any {
+	if list, ok := value.([]any); ok || value == nil {
+		return list
+	}
+	return []any{value}
+}
+
+// TextsOf is like ListOf, but formats each item as text.
+func TextsOf(value any) (texts []string) {
+	for _, item := range ListOf(value) {
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return texts
+}
+
 // IsEmpty reports whether a decoded value contains nothing but nulls and empty lists and tables.
 func IsEmpty(value any) bool {
 	switch v := value.(type) {
