@@ -74,12 +74,8 @@ func runBuild(ctx context.Context, p *project.Project, stderr io.Writer) error {
 // to the tools that it starts. They come last, so that they replace no tool that a build already finds.
 func pathWithPackageTools(dir string) string {
 	dirs := filepath.SplitList(os.Getenv("PATH"))
-	root := source.Root(dir)
-	for at := range source.Ancestors(dir) {
+	for at := range source.ProjectDirs(dir) {
 		dirs = append(dirs, filepath.Join(at, "node_modules", ".bin"))
-		if at == root {
-			break
-		}
 	}
 	return strings.Join(dirs, string(filepath.ListSeparator))
 }

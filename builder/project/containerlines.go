@@ -200,7 +200,7 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 func (p *Project) linksToOutsidePackages() bool {
 	packages, _ := doublestar.Glob(os.DirFS(p.realDir), "node_modules/{[^.@]*,@*/*}") // the pattern is valid
 	return slices.ContainsFunc(packages, func(name string) bool {
-		target, err := realPath(filepath.Join(p.realDir, name))
+		target, err := source.RealPath(filepath.Join(p.realDir, name))
 		return err == nil && !source.Contains(p.realDir, target)
 	})
 }

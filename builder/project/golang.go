@@ -37,7 +37,7 @@ func goModuleDir(dir string) string {
 
 // loadGo loads the project of a file in a main package. Its directory is the nearest one with a manifest or a go.mod.
 func loadGo(file string, o Options) (*Project, error) {
-	real, err := realPath(file)
+	real, err := source.RealPath(file)
 	if err != nil {
 		return nil, err
 	}

@@ -79,7 +79,7 @@ func (p *Project) findListeningOutput() string {
 	}
 
 	for _, file := range p.glob("{dist,build,out}/{server,index,main,app}.{js,mjs,cjs}") {
-		if code := p.readOptional(file); importsHTTPPattern.Match(code) && serverCodePattern.Match(code) {
+		if p.isListeningFile(file) {
 			return file
 		}
 	}

@@ -253,7 +253,7 @@ func (p *Project) locateStaticFiles() (dir, files string, err error) {
 	if p.Manifest.Assets.IsZero() {
 		return p.Dir, p.Manifest.Files, nil
 	}
-	real, err := realPath(filepath.Join(p.realDir, p.staticDir))
+	real, err := source.RealPath(filepath.Join(p.realDir, p.staticDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", "", fmt.Errorf("the assets directory %s does not exist: %s", filepath.Join(p.Dir, p.staticDir), p.missingOutputAdvice())
 	}

@@ -200,7 +200,7 @@ func IsSharedConfig(path string) bool {
 // loadEnclosingProject returns the configured project that a JavaScript file belongs to, or nil. As with `wrangler deploy FILE`,
 // a Wrangler configuration applies to any file below it, unless it names another entry point.
 func loadEnclosingProject(file string, o Options) (*Project, error) {
-	real, err := realPath(file)
+	real, err := source.RealPath(file)
 	if err != nil || !source.IsJavaScript(file) {
 		return nil, err
 	}
@@ -270,7 +270,7 @@ func read(dir, file string, o Options) (*Project, error) {
 		p.choosesSteer = isWritten("steer")
 		p.isWritten = isWritten
 		p.noteInactiveTriggers(top)
-		p.realDir, err = realPath(dir)
+		p.realDir, err = source.RealPath(dir)
 		p.readStartup(file)
 		if err != nil {
 			return p, nil // a missing directory is reported below
@@ -410,7 +410,7 @@ func (p *Project) relativeToProject(configFile, path string) string {
 	if path == "" {
 		return ""
 	}
-	if dir, err := realPath(filepath.Dir(configFile)); err == nil && !filepath.IsAbs(path) {
+	if dir, err := source.RealPath(filepath.Dir(configFile)); err == nil && !filepath.IsAbs(path) {
 		path = filepath.Join(dir, path)
 	}
 	if rel, err := filepath.Rel(p.realDir, path); err == nil {
@@ -452,14 +452,6 @@ func toDNSLabel(name string) string {
 		}
 		return '-'
 	}, strings.ToLower(name)), "-")
-}
-
-func realPath(path string) (string, error) {
-	abs, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	return filepath.EvalSymlinks(abs)
 }
 
 func exists(elem ...string) bool {

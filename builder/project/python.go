@@ -42,7 +42,7 @@ func loadPython(path string, o Options) (p *Project, err error) {
 	}
 	// A dotted name is relative to the working directory. For a file, the project is found from its location.
 	if attribute == "" || !filepath.IsLocal(file) {
-		real, err := realPath(filepath.Dir(path))
+		real, err := source.RealPath(filepath.Dir(path))
 		if err != nil {
 			return nil, err
 		}

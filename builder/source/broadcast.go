@@ -1,7 +1,6 @@
 package source
 
 import (
-	"bytes"
 	"maps"
 	"regexp"
 	"slices"
@@ -31,14 +30,8 @@ func mentionsServer(text []byte) bool {
 }
 
 func scriptBroadcastWarnings(script []byte) []string {
-	if !mentionsServer(programText(script)) {
-		return nil
-	}
-	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
-		file, _, _ := bytes.Cut(section, []byte("\n"))
-		if !bytes.Contains(file, []byte("node_modules/")) && !ownModulePattern.Match(file) && scriptBroadcastPattern.Match(section) {
-			return []string{broadcastWarning}
-		}
+	if mentionsServer(programText(script)) && matchesOwnSection(script, scriptBroadcastPattern) {
+		return []string{broadcastWarning}
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func (d *denoResolver) setup(b esbuild.PluginBuild) {
 			return r, nil
 		}
 		specifier := d.relativeToURL(a.Importer, a.Path)
-		if !strings.Contains(filepath.ToSlash(a.Importer), "/node_modules/") {
+		if !inNodeModules(a.Importer) {
 			specifier = d.applyImportMap(specifier)
 		}
 		resolve := func(specifier, dir string) (esbuild.OnResolveResult, error) {

@@ -1,7 +1,6 @@
 package source
 
 import (
-	"bytes"
 	"fmt"
 	"regexp"
 	"strings"
@@ -65,12 +64,5 @@ func (p *Program) hasPackage(name string) bool {
 
 // setsOption reports whether an object literal outside the packages and the runtime has a property with the name.
 func setsOption(script []byte, name string) bool {
-	property := regexp.MustCompile(`[{,\n]\s*` + name + `\s*[:,}]`)
-	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
-		file, _, _ := bytes.Cut(section, []byte("\n"))
-		if !bytes.Contains(file, []byte("node_modules/")) && !ownModulePattern.Match(file) && property.Match(section) {
-			return true
-		}
-	}
-	return false
+	return matchesOwnSection(script, regexp.MustCompile(`[{,\n]\s*`+name+`\s*[:,}]`))
 }

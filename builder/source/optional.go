@@ -89,6 +89,17 @@ func programText(script []byte) []byte {
 	return text
 }
 
+// matchesOwnSection reports whether a pattern matches a part of a script outside the packages and the runtime.
+func matchesOwnSection(script []byte, pattern *regexp.Regexp) bool {
+	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
+		file, _, _ := bytes.Cut(section, []byte("\n"))
+		if !bytes.Contains(file, []byte("node_modules/")) && !ownModulePattern.Match(file) && pattern.Match(section) {
+			return true
+		}
+	}
+	return false
+}
+
 // matchesNear is pattern.Match for a whole bundle, for which a pattern without a literal prefix takes as long as the build. Each
 // match must have one of the lower-case words in its first line, in any case, and must end with the next line that is not blank.
 func matchesNear(text []byte, pattern *regexp.Regexp, words ...string) bool {

@@ -37,13 +37,9 @@ var packageManagers = []PackageManager{
 
 // PackageManagerOf returns the package manager of the project in an absolute directory, or that of its workspace.
 func PackageManagerOf(dir string) PackageManager {
-	root := Root(dir)
-	for at := range Ancestors(dir) {
+	for at := range ProjectDirs(dir) {
 		if found := packageManagersIn(at); len(found) > 0 {
 			return found[max(0, slices.IndexFunc(found, PackageManager.IsInstalled))]
-		}
-		if at == root {
-			break
 		}
 	}
 	return npm
@@ -91,15 +87,11 @@ func CheckInstalled(dir string) error {
 
 // declaredPackages returns the packages that the project and its workspace need for building and running.
 func declaredPackages(dir string) (names []string) {
-	root := Root(dir)
-	for at := range Ancestors(dir) {
+	for at := range ProjectDirs(dir) {
 		var pkg struct{ Dependencies, DevDependencies map[string]any }
 		_ = strict.ReadJSONC(filepath.Join(at, "package.json"), &pkg) // the file is optional
 		names = slices.AppendSeq(names, maps.Keys(pkg.Dependencies))
 		names = slices.AppendSeq(names, maps.Keys(pkg.DevDependencies))
-		if at == root {
-			break
-		}
 	}
 	return names
 }

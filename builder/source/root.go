@@ -57,6 +57,27 @@ func Ancestors(dir string) iter.Seq[string] {
 	}
 }
 
+// ProjectDirs yields an absolute directory and its parents, up to and including its Root.
+func ProjectDirs(dir string) iter.Seq[string] {
+	root := Root(dir)
+	return func(yield func(string) bool) {
+		for at := range Ancestors(dir) {
+			if !yield(at) || at == root {
+				return
+			}
+		}
+	}
+}
+
+// RealPath returns the absolute form of a path, with symbolic links resolved.
+func RealPath(path string) (string, error) {
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(abs)
+}
+
 // Contains reports whether a path is dir or lies below it. Both must be absolute and free of symbolic links.
 func Contains(dir, path string) bool {
 	rel, err := filepath.Rel(dir, path)

@@ -50,7 +50,7 @@ const (
 
 // HasNodeServer reports whether the program can create a server of node:http, other than for a Worker's httpServerHandler.
 func (p *Program) HasNodeServer() bool {
-	return p.hasModule("js/node/http/server.ts") && (p.IsForNode || p.usesCreateServer()) && !p.hasModule("js/cloudflare/node.ts")
+	return p.hasModule("js/node/http/server.ts") && (p.IsForNode || p.ownCodeHasWord("createServer")) && !p.hasModule("js/cloudflare/node.ts")
 }
 
 // HasNodeFramework reports whether the program has a framework whose app is a server, even if the program only exports it.
@@ -58,8 +58,9 @@ func (p *Program) HasNodeFramework() bool {
 	return slices.ContainsFunc([]string{"express", "fastify", "koa"}, p.hasPackage)
 }
 
-func (p *Program) usesCreateServer() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(p.OwnCode)), func(code []byte) bool { return containsWord(code, "createServer") })
+// ownCodeHasWord is like ContainsWord, but ignores packages.
+func (p *Program) ownCodeHasWord(word string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(p.OwnCode)), func(code []byte) bool { return containsWord(code, word) })
 }
 
 // IsForDeno reports whether the program belongs to a Deno project.
@@ -94,7 +95,7 @@ type Options struct {
 
 // Bundle builds the program whose entry point is file in the project directory dir. Errors include source positions.
 func Bundle(dir, file string, o Options) (*Program, error) {
-	dir, err := realDir(dir)
+	dir, err := RealPath(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -368,15 +369,6 @@ func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
 	p.Files[scriptName] = slices.Concat([]byte(head+sloppy), script, patterns)
 	p.Files[sourceMapName], err = shiftSourceMap(places, strings.Count(head+sloppy, "\n"))
 	return err
-}
-
-// realDir returns the absolute path of dir with symbolic links resolved.
-func realDir(dir string) (string, error) {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return "", err
-	}
-	return filepath.EvalSymlinks(dir)
 }
 
 func quoteJS[T string | []string](s T) string {

@@ -81,14 +81,7 @@ func (p *Program) FitsV8(o Options, c *Compatibility) bool {
 }
 
 // needsDeno ignores packages, because many use the APIs of Deno only where they exist.
-func (p *Program) needsDeno() bool {
-	for _, code := range p.OwnCode {
-		if containsWord(code, "perigeeDeno") {
-			return true
-		}
-	}
-	return false
-}
+func (p *Program) needsDeno() bool { return p.ownCodeHasWord("perigeeDeno") }
 
 // addV8 adds the folder engine.V8Dir to a program.
 func (p *resolver) addV8(program *Program, file string, o Options) error {
