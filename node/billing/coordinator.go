@@ -38,14 +38,19 @@ func (b *Budgets) replicateLedger(ctx context.Context, id budgetID, entries Ledg
 
 // budgetCoordinator chooses a budget's coordinator by rendezvous hashing. It returns "" if no node is alive.
 func budgetCoordinator(id budgetID, alive []perigee.NodeID) perigee.NodeID {
-	weight := func(node perigee.NodeID) uint64 {
-		d := digest.Sum([]byte(id.Name + " " + string(node)))
-		return binary.BigEndian.Uint64(d[:])
-	}
 	if len(alive) == 0 {
 		return ""
 	}
-	return slices.MaxFunc(alive, func(a, b perigee.NodeID) int { return cmp.Compare(weight(a), weight(b)) })
+	return slices.MaxFunc(alive, byWeight(id.Name))
+}
+
+// byWeight returns a function that compares nodes by their rendezvous hash for subject.
+func byWeight(subject string) func(a, b perigee.NodeID) int {
+	weight := func(node perigee.NodeID) uint64 {
+		d := digest.Sum([]byte(subject + " " + string(node)))
+		return binary.BigEndian.Uint64(d[:])
+	}
+	return func(a, b perigee.NodeID) int { return cmp.Compare(weight(a), weight(b)) }
 }
 
 func (b *Budgets) serveAllowance(ctx context.Context, from perigee.NodeClaims, q allowanceRequest) (Ledger, error) {
@@ -125,10 +130,7 @@ func (b *Budgets) logThresholdWarnings(k *coordinatorLedger, q *allowanceRequest
 	if k.monthlyLimit != q.Amount {
 		k.monthlyLimit, k.lastWarnedSpentPercent = q.Amount, 0
 	}
-	spent := 0.0
-	for _, e := range k.spendingByNode {
-		spent += e.Spent
-	}
+	spent := k.spendingByNode.spent()
 	for _, percent := range []int{100, 80} {
 		if spent*100 >= q.Amount*float64(percent)*0.99 && k.lastWarnedSpentPercent < percent {
 			k.lastWarnedSpentPercent = percent

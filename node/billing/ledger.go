@@ -45,6 +45,14 @@ func (b Ledger) Taken() (sum float64) {
 	return sum
 }
 
+// spent returns the spending of all nodes, without their unused allowances.
+func (b Ledger) spent() (sum float64) {
+	for _, e := range b {
+		sum += e.Spent
+	}
+	return sum
+}
+
 // Clone returns a copy of the ledger.
 func (b Ledger) Clone() Ledger { return maps.Clone(b) }
 

@@ -2,7 +2,6 @@ package billing
 
 import (
 	"context"
-	"encoding/binary"
 	"io"
 	"net/http"
 	"slices"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
@@ -98,17 +96,9 @@ func (h *Hours) Leave(ctx context.Context, now time.Time) {
 // usageReplicaNodes returns the nodes that should store a node's usage: the node itself and others chosen by rendezvous
 // hashing, so that a membership change moves few copies.
 func usageReplicaNodes(node perigee.NodeID, alive []perigee.NodeID) []perigee.NodeID {
-	weight := func(id perigee.NodeID) uint64 {
-		d := digest.Sum([]byte(string(node) + " " + string(id)))
-		return binary.BigEndian.Uint64(d[:])
-	}
 	others := slices.DeleteFunc(slices.Clone(alive), func(id perigee.NodeID) bool { return id == node })
-	slices.SortFunc(others, func(a, b perigee.NodeID) int {
-		if weight(a) > weight(b) {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(others, byWeight(string(node)))
+	slices.Reverse(others)
 	others = others[:min(usageReplicaCount, len(others))]
 	if slices.Contains(alive, node) {
 		others = append(others, node)

@@ -20,10 +20,7 @@ type ledgerCopy struct {
 
 func (b *Budgets) ledgerCopies() []ledgerCopy {
 	b.mu.Lock()
-	pools := make([]*localBudget, 0, len(b.localBudgets))
-	for _, p := range b.localBudgets {
-		pools = append(pools, p)
-	}
+	pools := slices.Collect(maps.Values(b.localBudgets))
 	b.mu.Unlock()
 	out := make([]ledgerCopy, len(pools))
 	for i, p := range pools {
@@ -55,11 +52,7 @@ func (b *Budgets) statesByID(ctx context.Context) map[budgetID]admin.BudgetState
 
 	out := map[budgetID]admin.BudgetState{}
 	for id, book := range books {
-		s := admin.BudgetState{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id]}
-		for _, e := range book {
-			s.Spent += e.Spent
-		}
-		out[id] = s
+		out[id] = admin.BudgetState{Budget: id.functionOrAccount(), Month: id.Month, Terms: terms[id], Spent: book.spent()}
 	}
 	return out
 }

@@ -27,11 +27,7 @@ func (b *Budgets) Coordinated(ctx context.Context) (states []admin.BudgetState) 
 			<-ledger.lock
 		}
 		c.Entries[b.Self] = own
-		s := admin.BudgetState{Budget: c.BudgetID.Name, Month: c.BudgetID.Month, Terms: c.Terms}
-		for _, e := range c.Entries {
-			s.Spent += e.Spent
-		}
-		states = append(states, s)
+		states = append(states, admin.BudgetState{Budget: c.BudgetID.Name, Month: c.BudgetID.Month, Terms: c.Terms, Spent: c.Entries.spent()})
 	}
 	return states
 }
