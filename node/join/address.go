@@ -70,18 +70,13 @@ func localIP(local netip.AddrPort) netip.Addr {
 		return local.Addr()
 	}
 	var six netip.Addr
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		addrs = nil
-	}
-	for _, a := range addrs {
-		p, err := netip.ParsePrefix(a.String())
+	for _, a := range localAddrs() {
 		switch {
-		case err != nil || !p.Addr().IsGlobalUnicast():
-		case p.Addr().Is4():
-			return p.Addr()
+		case !a.IsGlobalUnicast():
+		case a.Is4():
+			return a
 		case !six.IsValid() && local.Addr().Is6():
-			six = p.Addr()
+			six = a
 		}
 	}
 	if six.IsValid() {

@@ -1,6 +1,7 @@
 package join
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"fmt"
@@ -44,15 +45,11 @@ const DefaultDomain = "perigee.internal"
 
 // Create creates a cluster and writes the data directory of its first node. It does not start the node.
 func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
-	if cfg.Domain == "" {
-		cfg.Domain = DefaultDomain
-	}
+	cfg.Domain = cmp.Or(cfg.Domain, DefaultDomain)
 	if err := perigee.CheckHost(cfg.Domain); err != nil {
 		return nil, fmt.Errorf("cluster domain: %w", err)
 	}
-	if cfg.OperatorName == "" {
-		cfg.OperatorName = "operator"
-	}
+	cfg.OperatorName = cmp.Or(cfg.OperatorName, "operator")
 	if err := record.CheckKeyName(cfg.OperatorName); err != nil {
 		return nil, err
 	}
@@ -83,9 +80,7 @@ func (cfg FoundConfig) storeNewRegion(c *clusterBootstrap) error {
 // createCluster creates the cluster or new epoch described by c and writes the first node's data directory. fill adds initial
 // data before the directory is marked as complete.
 func (cfg FoundConfig) createCluster(c *clusterBootstrap, regions *perigee.Regions, now time.Time, fill func(*clusterBootstrap) error) (*Founded, error) {
-	if cfg.ID == "" {
-		cfg.ID = perigee.NodeID(cfg.Region) + "-1"
-	}
+	cfg.ID = cmp.Or(cfg.ID, perigee.NodeID(cfg.Region)+"-1")
 	if err := perigee.CheckLabel(string(cfg.ID)); err != nil {
 		return nil, fmt.Errorf("node id: %w", err)
 	}

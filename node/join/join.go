@@ -144,8 +144,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 		if try == maxJoinAttempts || ctx.Err() != nil {
 			return nil, reply, err
 		}
-		var serverErr *serverError
-		refused := errors.As(err, &serverErr)
+		serverErr, refused := errors.AsType[*serverError](err)
 		canTryAnotherID := refused && serverErr.IDTaken && cfg.ID == ""
 		if refused && !canTryAnotherID {
 			return nil, reply, err

@@ -47,8 +47,8 @@ func (e *serverError) Error() string { return e.joinError.Error }
 
 // shouldRetry reports whether the request should be retried because the server is restarting.
 func shouldRetry(err error) bool {
-	var serverErr *serverError
-	return errors.As(err, &serverErr) && serverErr.Retryable
+	serverErr, ok := errors.AsType[*serverError](err)
+	return ok && serverErr.Retryable
 }
 
 // openJoinSession tries the token's addresses in turn until one is a node of the token's cluster.

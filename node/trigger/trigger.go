@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 
@@ -33,9 +34,7 @@ func Post(ctx context.Context, serve Serve, function, path, kind string, header 
 		a.Status = http.StatusBadRequest
 		return a, err
 	}
-	for name, values := range header {
-		r.Header[name] = values
-	}
+	maps.Copy(r.Header, header)
 	defer func() {
 		p := recover()
 		switch {
