@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -73,6 +74,13 @@ func (b *requestUsage) recordUsage(u runtime.Usage, outcome usage.Counts) {
 	}
 	b.recordedUsage = u
 	b.add(&c, time.Now())
+}
+
+// ownUsageKey returns the key for usage that has no client, such as that of a command or a shared instance. The node's
+// region counts as the caller.
+func ownUsageKey(rev *perigee.Revision, region perigee.Region) usage.Key {
+	m := &rev.Manifest
+	return usage.Key{Function: m.Name, Revision: rev.ID, Region: region, Caller: string(region), Account: m.Account}
 }
 
 func memoryPageMicroseconds(u runtime.Usage) uint64 {

@@ -50,7 +50,7 @@ func newBindings(cfg Config) *bindings {
 		objectsFor:     cfg.Objects,
 		openObjectLink: cfg.OpenObjectLink,
 		files:          cfg.Files,
-		queueTransport: cfg.queueTransport,
+		queueTransport: cfg.Messages,
 		egress:         cfg.Egress,
 		purges:         cfg.Purges,
 		domains:        cfg.Domains,

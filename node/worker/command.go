@@ -70,17 +70,10 @@ func (l *Local) RunCommand(ctx context.Context, job *commands.Job, args []string
 	// WithCommand gives its SQL statements the limits of an operator.
 	status, used, err := r.executorOf(rev).RunCommand(sqldb.WithCommand(ctx), spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
 	if used.Start != "" { // the guest has started
-		region := r.self().Region
 		meter := requestUsage{
 			table:    l.usage,
 			spending: spending,
-			key: usage.Key{
-				Function: rev.Manifest.Name,
-				Revision: rev.ID,
-				Region:   region,
-				Caller:   string(region),
-				Account:  rev.Manifest.Account,
-			},
+			key:      ownUsageKey(rev, r.self().Region),
 		}
 		meter.recordUsage(used, usage.Counts{})
 	}

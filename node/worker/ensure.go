@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -136,15 +137,21 @@ func (r *Replicator) tryAddBackgroundTask() bool {
 
 // Use protects a bundle from garbage collection until release is called.
 func (r *Replicator) Use(d perigee.Digest) (release func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.bundleRefCounts[d]++
+	return countUntilReleased(&r.mu, r.bundleRefCounts, d)
+}
+
+// countUntilReleased adds one to counts[key] until release is called, and deletes an entry that returns to zero. mu guards
+// counts, and the caller must not hold it.
+func countUntilReleased[K comparable](mu *sync.Mutex, counts map[K]int, key K) (release func()) {
+	mu.Lock()
+	defer mu.Unlock()
+	counts[key]++
 	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.bundleRefCounts[d]--
-		if r.bundleRefCounts[d] == 0 {
-			delete(r.bundleRefCounts, d)
+		mu.Lock()
+		defer mu.Unlock()
+		counts[key]--
+		if counts[key] == 0 {
+			delete(counts, key)
 		}
 	}
 }

@@ -165,7 +165,7 @@ func (r *Replicator) keepImagesForRollback(view *perigee.View, fn *perigee.Funct
 		if rev.Manifest.Container == nil || targets[rev.ID].keepBundle || slices.ContainsFunc(plan.Replicas, has) {
 			continue
 		}
-		if !r.placementAllows(view, &localRevision{rev: rev}) || !r.store.HasRevision(rev) {
+		if !r.placementAllows(view, rev) || !r.store.HasRevision(rev) {
 			continue
 		}
 		targets[rev.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}

@@ -39,7 +39,7 @@ func (r *Replicator) borrowLayer(ctx context.Context, d perigee.Digest) {
 	for _, fn := range view.Desired.Functions {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			l, ok := findLayer(rev, d)
-			if !ok || len(r.Replicas(rev.ID)) == 0 || !r.placementAllows(view, &localRevision{rev: rev}) {
+			if !ok || len(r.Replicas(rev.ID)) == 0 || !r.placementAllows(view, rev) {
 				continue
 			}
 			if err := r.fetchLayer(ctx, rev, l, ""); err != nil {

@@ -14,7 +14,7 @@ const admissionLag = time.Second
 // the function's state only while the node advertises it.
 func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.Time) bool {
 	m := &h.rev.Manifest
-	if h.replicaState != perigee.Warm || !placement.RecentlyAllowed(view, m.Name, r.self(), now) || r.placementAllows(view, h) {
+	if h.replicaState != perigee.Warm || !placement.RecentlyAllowed(view, m.Name, r.self(), now) || r.placementAllows(view, h.rev) {
 		return false
 	}
 
@@ -25,7 +25,7 @@ func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.
 // IsLeaving reports whether this node still has code or state of a function whose hard rules exclude it.
 func (r *Replicator) IsLeaving(view *perigee.View, function string) bool {
 	for _, h := range r.revisions.all() {
-		if h.rev.Manifest.Name == function && !r.placementAllows(view, h) {
+		if h.rev.Manifest.Name == function && !r.placementAllows(view, h.rev) {
 			r.requestRound() // a command is waiting
 			return true
 		}

@@ -168,17 +168,7 @@ func (r *Replicator) trackLoad(rev *perigee.Revision, foreground bool) (_ contex
 
 // trackWaiter records that a caller waits for a revision to load, until done is called.
 func (r *Replicator) trackWaiter(id perigee.RevisionID) (done func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.loadWaiters[id]++
-	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.loadWaiters[id]--
-		if r.loadWaiters[id] == 0 {
-			delete(r.loadWaiters, id)
-		}
-	}
+	return countUntilReleased(&r.mu, r.loadWaiters, id)
 }
 
 // cancelAbandonedLoads cancels the loads of unrecorded revisions that nobody waits for, if another load is slow. It

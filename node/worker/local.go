@@ -298,7 +298,7 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 		if mine == nil || mine.Live.ID != rev {
 			return res, nil, l.notLoadedError(nil)
 		}
-		if !l.replicator.placementAllows(view, &localRevision{rev: mine.Live}) { // the rule arrived after the request
+		if !l.replicator.placementAllows(view, mine.Live) { // the rule arrived after the request
 			return res, nil, &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotAllowed}
 		}
 		signalAccepted(w)

@@ -93,18 +93,5 @@ func (r *Replicator) loadForObject(ctx context.Context, rev *perigee.Revision, o
 
 // keepLoaded makes isLeased report a revision until release is called.
 func (t *residentLeases) keepLoaded(id perigee.RevisionID) (release func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.objects == nil {
-		t.objects = map[perigee.RevisionID]int{}
-	}
-	t.objects[id]++
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.objects[id]--
-		if t.objects[id] == 0 {
-			delete(t.objects, id)
-		}
-	}
+	return countUntilReleased(&t.mu, t.objects, id)
 }

@@ -18,7 +18,7 @@ func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan place
 	if m.RunsAtPrimary() && !onlyVotes && r.groups.MayBecomePrimary(view, fn.Name) {
 		return perigee.Warm
 	}
-	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, &localRevision{rev: fn.Live}) {
+	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, fn.Live) {
 		return perigee.Warm
 	}
 	return Wanted(plan, r.self().ID)

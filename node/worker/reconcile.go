@@ -163,7 +163,7 @@ func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function
 // advertiseStoredBundle announces a bundle that is already on this node's disk. The planner assigns a node with a full
 // disk only the bundles it already has, and after a restart its peers do not know which those are.
 func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.HasRevision(fn.Live) {
+	if !r.placementAllows(view, fn.Live) || !r.store.HasRevision(fn.Live) {
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}

@@ -110,9 +110,9 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 		case target.keepBundle || r.isRetainedLocked(view, id, h, now):
 			h.unneededSince = time.Time{}
 		case r.isFinishing(view, h, now):
-		case h.unneededSince.IsZero() && r.placementAllows(view, h):
+		case h.unneededSince.IsZero() && r.placementAllows(view, h.rev):
 			h.unneededSince = now
-		case now.Sub(h.unneededSince) < r.unloadDelay && r.placementAllows(view, h):
+		case now.Sub(h.unneededSince) < r.unloadDelay && r.placementAllows(view, h.rev):
 		default:
 			r.dropLocked(id, h)
 		}
@@ -125,7 +125,7 @@ func (r *Replicator) isRetainedLocked(view *perigee.View, id perigee.RevisionID,
 		return true
 	}
 	inUse := h.keepUntil.After(now) || r.leases.isLeased(id)
-	return inUse && r.placementAllows(view, h)
+	return inUse && r.placementAllows(view, h.rev)
 }
 
 // collectGarbage discards the state of removed revisions and deletes unused bundles.
@@ -205,8 +205,8 @@ func revisionsOf(fn *perigee.Function) []*perigee.Revision {
 }
 
 // placementAllows reports whether the current hard placement rules allow this node to store a revision.
-func (r *Replicator) placementAllows(view *perigee.View, h *localRevision) bool {
-	_, ok := placement.Allowed(currentPlacementPolicy(view, h.rev), r.self(), view.Desired.Regions)
+func (r *Replicator) placementAllows(view *perigee.View, rev *perigee.Revision) bool {
+	_, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions)
 	return ok
 }
 
@@ -240,7 +240,7 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 		hasNewerData = hasNewerData || feature.TooNew(fn)
 		for _, rev := range revisionsOf(fn) {
 			isNewer := rev.Manifest.FeatureLevel > feature.Level
-			mayBeNeeded := (settling || isNewer) && r.placementAllows(view, &localRevision{rev: rev})
+			mayBeNeeded := (settling || isNewer) && r.placementAllows(view, rev)
 			if targets[rev.ID].keepBundle || mayBeNeeded || feature.TooNew(fn) {
 				need(rev)
 				continue

@@ -156,14 +156,13 @@ type Config struct {
 	Groups   *group.Service
 	State    *kv.Service
 	SQL      *sqldb.Service
-	Blobs    *blob.Service                                                       // may be nil
-	Files    *pagefile.Service                                                   // SQL databases, for guests with their own SQLite
-	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests, unless RevisionMessages is set
+	Blobs    *blob.Service     // may be nil
+	Files    *pagefile.Service // SQL databases, for guests with their own SQLite
+
+	Messages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // intercepts queue requests
 
 	Objects        func(*perigee.Manifest) mailbox.Objects // the Durable Objects that a revision may call; may be nil
 	OpenObjectLink func(function string)                   // prepares for calls to a function's objects, without blocking; may be nil
-
-	RevisionMessages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // like Messages, but can take the revision's author into account
 
 	Store   *bundle.Store
 	Disk    *Disk

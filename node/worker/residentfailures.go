@@ -24,9 +24,6 @@ type InstanceFailure struct {
 func (t *residentLeases) recordFailure(rev *perigee.Revision, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.failures == nil {
-		t.failures = map[string]InstanceFailure{}
-	}
 	t.failures[rev.Manifest.Name] = InstanceFailure{rev.Manifest.Name, rev.ID, err.Error(), time.Now()}
 }
 

@@ -85,7 +85,7 @@ func (s *single) open() {
 	s.secrets = NewSecrets(s.Identity, s.Gossip, s.Link.Control, filepath.Join(s.dir, "secrets"), s.Log)
 	s.rep = NewReplicator(Config{
 		Self: s.Identity.Claims, Gossip: s.Gossip, Plans: plans, Rollouts: NewRollouts(plans), Canaries: s.canaries, Secrets: s.secrets, Store: s.store, Disk: disk,
-		Messages: func(_ *perigee.Manifest, next http.RoundTripper) http.RoundTripper { return next },
+		Messages: func(_ *perigee.Revision, next http.RoundTripper) http.RoundTripper { return next },
 		Runtime:  s.runtime, Egress: out, Control: s.Link.Control, RTT: s.Link.RTT, Metrics: NewMetrics(prometheus.NewRegistry()), Logger: s.Log,
 	})
 	s.local = NewLocal(s.rep, testTable(s.t), &billing.Budgets{}, func(string, perigee.RevisionID, string, *runtime.GuestError) {})
