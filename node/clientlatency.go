@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/netip"
-	"sync"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -76,46 +76,29 @@ func (d *clientLatencies) run(ctx context.Context) error {
 
 // refresh rebuilds the table from scratch, which drops the measurements of gateways that are down.
 func (d *clientLatencies) refresh(ctx context.Context) {
+	peers := slices.DeleteFunc(d.view().Observed.ByID(), func(p *perigee.Peer) bool { return p.HTTPS == "" || !p.Routable() })
+	caller := peercall.Caller{Self: perigee.NodeClaims{ID: d.self}, Control: d.control}
+	ask := func(ctx context.Context, p *perigee.Peer) (map[netip.Prefix]uint32, error) {
+		return distancesMethod.Call(ctx, caller, p.ID, peercall.None{}, d.serve)
+	}
+
 	table := map[netip.Prefix]map[perigee.Region]time.Duration{}
-	var mu sync.Mutex // guards the local variable table
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxConcurrentLatencyPolls)
-	for id, p := range d.view().Observed.Nodes {
-		if p.HTTPS == "" || !p.Routable() {
+	for a := range peercall.Gather(ctx, peers, maxConcurrentLatencyPolls, ask) {
+		if a.Err != nil {
+			d.log.Debug("failed to fetch client latencies from a gateway", "peer", a.From.ID, "err", a.Err)
 			continue
 		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			figures := d.fetchGatewayRTTs(ctx, id)
-			mu.Lock()
-			defer mu.Unlock()
-			for network, us := range figures {
-				if table[network] == nil {
-					table[network] = map[perigee.Region]time.Duration{}
-				}
-				rtt := time.Duration(us) * time.Microsecond
-				if old, ok := table[network][p.Region]; !ok || rtt < old {
-					table[network][p.Region] = rtt
-				}
+		for network, us := range a.Reply {
+			if table[network] == nil {
+				table[network] = map[perigee.Region]time.Duration{}
 			}
-		})
+			rtt := time.Duration(us) * time.Microsecond
+			if old, ok := table[network][a.From.Region]; !ok || rtt < old {
+				table[network][a.From.Region] = rtt
+			}
+		}
 	}
-	wg.Wait()
 	if ctx.Err() == nil {
 		d.rttByNetwork.Store(&table)
 	}
-}
-
-// fetchGatewayRTTs returns one gateway's measurements, or nil if it does not respond.
-func (d *clientLatencies) fetchGatewayRTTs(ctx context.Context, id perigee.NodeID) (rttMicros map[netip.Prefix]uint32) {
-	if id == d.self {
-		return d.localRTTs.Figures(time.Now())
-	}
-	rttMicros, err := distancesMethod.Send(ctx, d.control(id), peercall.None{})
-	if err != nil {
-		d.log.Debug("failed to fetch client latencies from a gateway", "peer", id, "err", err)
-		return nil
-	}
-	return rttMicros
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -131,43 +132,25 @@ func (c Config) withDefaults() (Config, error) {
 	if c.DrainTimeout < 0 {
 		return c, fmt.Errorf("node: invalid DrainTimeout %v: must not be negative", c.DrainTimeout)
 	}
-
-	if c.Listen == "" {
-		c.Listen = defaultMeshAddr
-	}
-	if c.AdminSocket == "" {
-		c.AdminSocket = admin.SocketPath(c.Dir.Socket()) // in the temporary directory if the path is too long for a socket
-	}
-	if c.CodeDir == "" {
-		c.CodeDir = c.Dir.Path("code")
-	}
-
-	if c.MemoryBudget == 0 {
-		c.MemoryBudget = perigee.Bytes(machine.Memory() / 2) // 0 if unknown, which selects the runtime's default
-	}
-	if c.Containers.Memory == 0 {
-		c.Containers.Memory = max(perigee.Bytes(machine.Memory()/2), perigee.DefaultContainerMemory)
-	}
-
 	if c.DiskReserve < 0 {
 		return c, fmt.Errorf("node: invalid DiskReserve %s: must not be negative", c.DiskReserve)
 	}
-	if c.DiskReserve == 0 {
-		c.DiskReserve = worker.DefaultReserve
-	}
-
 	if c.CanaryTime < 0 {
 		return c, fmt.Errorf("node: invalid Trial (canary duration) %v: must not be negative", c.CanaryTime)
 	}
-	if c.CanaryTime == 0 {
-		c.CanaryTime = worker.DefaultCanaryTime
-	}
-	if c.DrainTimeout == 0 {
-		c.DrainTimeout = defaultDrainTimeout
-	}
 
-	if c.Logger == nil {
-		c.Logger = slog.Default()
+	if c.AdminSocket == "" {
+		c.AdminSocket = admin.SocketPath(c.Dir.Socket()) // in the temporary directory if the path is too long for a socket
 	}
+	c.Listen = cmp.Or(c.Listen, defaultMeshAddr)
+	c.CodeDir = cmp.Or(c.CodeDir, c.Dir.Path("code"))
+	c.DiskReserve = cmp.Or(c.DiskReserve, worker.DefaultReserve)
+	c.CanaryTime = cmp.Or(c.CanaryTime, worker.DefaultCanaryTime)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, defaultDrainTimeout)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+
+	halfOfMemory := perigee.Bytes(machine.Memory() / 2) // 0 if unknown, which selects the runtime's default
+	c.MemoryBudget = cmp.Or(c.MemoryBudget, halfOfMemory)
+	c.Containers.Memory = cmp.Or(c.Containers.Memory, max(halfOfMemory, perigee.DefaultContainerMemory))
 	return c, nil
 }

@@ -14,13 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/trigger"
 )
 
-// serveWithFunction runs a request in the named function through this node's gateway. The request's URL becomes the
-// function's first route followed by path, which is escaped and starts with a slash.
-func (n *Node) serveWithFunction(w http.ResponseWriter, r *http.Request, name, path string) {
-	n.serveTarget(w, r, edgeproxy.Target{Function: name}, path)
-}
-
-// serveTrigger is serveWithFunction for schedules and queues. It runs only a revision that declares the trigger.
+// serveTrigger is serveTarget for schedules and queues. It runs only a revision that declares the trigger.
 func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path string) {
 	d := trigger.DeliveryFrom(r.Context())
 	r.URL.RawQuery = d.Query
@@ -31,6 +25,8 @@ func (n *Node) serveTrigger(w http.ResponseWriter, r *http.Request, name, path s
 	}, path)
 }
 
+// serveTarget runs a request in the target's function through this node's gateway. The request's URL becomes the
+// function's first route followed by path, which is escaped and starts with a slash.
 func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgeproxy.Target, path string) (overloaded bool) {
 	v, name := n.View(), target.Function
 	fn := v.Desired.Functions[name]

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 
+	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/manifest/origin"
 	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
@@ -97,5 +98,5 @@ func (f functionInvoker) ServeFunction(name string, w http.ResponseWriter, r *ht
 		reqctx.DeclineRPCSession(w)
 		return
 	}
-	f.n.serveWithFunction(w, r, name, r.URL.EscapedPath())
+	f.n.serveTarget(w, r, edgeproxy.Target{Function: name}, r.URL.EscapedPath())
 }

@@ -226,18 +226,24 @@ func (n *Node) finishWork(ctx context.Context) {
 	backoff.Sleep(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
-	n.objects.CloseSockets()
-	n.replicator.StopResidents(ctx)
-	if err := n.proxy.Drain(ctx); err != nil {
-		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
-	}
-	n.awaitBackgroundWork(ctx)
+	n.finishRequests(ctx)
 	n.commands.Drain(ctx)
 	n.replicator.StopContainers() // while their bindings still work
 	n.objects.Close()
 	n.backups.Flush(ctx)
 	n.replicateUsageOnExit(ctx)
 	n.meshLink.Flush(ctx)
+}
+
+// finishRequests closes the sockets of Durable Objects, stops resident instances, and waits for the in-flight requests
+// and their background work.
+func (n *Node) finishRequests(ctx context.Context) {
+	n.objects.CloseSockets()
+	n.replicator.StopResidents(ctx)
+	if err := n.proxy.Drain(ctx); err != nil {
+		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
+	}
+	n.awaitBackgroundWork(ctx)
 }
 
 // awaitBackgroundWork waits for guests that run on after their response or their client, while their bindings still work.

@@ -17,8 +17,7 @@ const (
 // bundle is removed from the store, and the replicator downloads it again in its next round.
 func (n *Node) scrubLoop(ctx context.Context) error {
 	for wait := firstScrubDelay; ; wait = scrubInterval {
-		backoff.Sleep(ctx, wait)
-		if ctx.Err() != nil {
+		if !backoff.Sleep(ctx, wait) {
 			return nil
 		}
 		n.scrub(ctx)

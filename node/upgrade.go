@@ -369,12 +369,7 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.DrainTimeout)
 	defer cancel()
-	n.objects.CloseSockets()
-	n.replicator.StopResidents(ctx)
-	if err := n.proxy.Drain(ctx); err != nil {
-		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
-	}
-	n.awaitBackgroundWork(ctx)
+	n.finishRequests(ctx)
 	n.replicator.StopContainers()
 	n.objects.Close()
 	n.meshLink.Flush(ctx)
