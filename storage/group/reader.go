@@ -2,10 +2,8 @@ package group
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -205,15 +203,7 @@ func (r *reader) serve(c *Call, required bookmark.Position, since time.Time) *ht
 	if db == nil || asked.monotonic.Before(since) {
 		return nil
 	}
-	age := asked.age()
-	resp, err := c.Kind.ServeStale(db, c)
-	if p, ok := errors.AsType[*StatusError](err); ok {
-		resp = ErrorResponse(c.Request, p)
-	} else if err != nil {
-		return nil
-	}
-	resp.Header.Set("Age", strconv.Itoa(int(age/time.Second)))
-	return resp
+	return c.answerFrom(db, asked.age())
 }
 
 // usableCopy returns the copy and the time of its confirmation, or nil unless it is recent enough and has reached a position.

@@ -220,8 +220,12 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	if status.Voters() == 1 && g.Reads() { // a sole voter can serve a current read without a round trip anyway
 		return nil
 	}
+	return c.answerFrom(g, age)
+}
 
-	resp, err := c.Kind.ServeStale(g, c)
+// answerFrom answers a read from a copy that was current age ago. It returns nil if the call must go to the primary.
+func (c *Call) answerFrom(db Copy, age time.Duration) *http.Response {
+	resp, err := c.Kind.ServeStale(db, c)
 	if p, ok := errors.AsType[*StatusError](err); ok {
 		resp = ErrorResponse(c.Request, p)
 	} else if err != nil {
