@@ -113,16 +113,20 @@ func (s *Service) receive(function, operation string, r *http.Request) (*group.C
 }
 
 func (s *Service) newCall(ctx context.Context, key group.Key, operation string, body []byte) *group.Call {
+	c := newRepeatableCall(ctx, s.kind, key, operation, body)
+	c.ReadOnly = operation != "delete" && operation != "drop"
+	return c
+}
+
+func newRepeatableCall(ctx context.Context, kind *group.Kind, key group.Key, name string, body []byte) *group.Call {
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
-	writes := operation == "delete" || operation == "drop"
 	return &group.Call{
-		Kind:       s.kind,
+		Kind:       kind,
 		Function:   key.Function,
 		Cell:       key.Cell,
-		Name:       operation,
+		Name:       name,
 		Request:    r,
 		Repeatable: true,
-		ReadOnly:   !writes,
 	}
 }
 

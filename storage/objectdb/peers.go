@@ -46,17 +46,9 @@ func (s *Service) receiveMove(key group.Key, verb string, r *http.Request) (*gro
 }
 
 func (s *Service) newMoveCall(ctx context.Context, key group.Key, verb string, body []byte) *group.Call {
-	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
-	readOnly := verb != string(objectmove.Commit)
-	return &group.Call{
-		Kind:       s.moves,
-		Function:   key.Function,
-		Cell:       key.Cell,
-		Name:       verb,
-		Request:    r,
-		Repeatable: true,
-		ReadOnly:   readOnly,
-	}
+	c := newRepeatableCall(ctx, s.moves, key, verb, body)
+	c.ReadOnly = verb != string(objectmove.Commit)
+	return c
 }
 
 func (s *Service) serveCopy(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
