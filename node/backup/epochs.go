@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // Each restore starts an epoch with its own directory. An epoch replaces another if that has written nothing since it was
@@ -129,9 +130,7 @@ func (s *Site) lastWriteOf(ctx context.Context, other *Site) (time.Time, error) 
 		return known.(time.Time), nil
 	}
 	end, err := other.endOf(ctx, groupsDir, forks)
-	if records.After(end) {
-		end = records
-	}
+	end = clustertime.Later(end, records)
 	if err == nil && time.Since(end) > mergeWindow {
 		s.ends.Store(key, end)
 	}
@@ -151,9 +150,7 @@ func (s *Site) endOf(ctx context.Context, dir string, forks Forks) (last time.Ti
 		if err != nil {
 			return last, err
 		}
-		if end.After(last) {
-			last = end
-		}
+		last = clustertime.Later(last, end)
 	}
 	return last, nil
 }

@@ -39,12 +39,7 @@ func (s *Service) AskPeer(ctx context.Context, node perigee.NodeID, path string)
 
 // IsCall reports whether a request from another node is a forwarded Call. The sender repeats one that gets status 421.
 func (s *Service) IsCall(r *http.Request) bool {
-	for _, k := range s.kinds {
-		if strings.HasPrefix(r.URL.Path, k.PeerPath+"/") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.kinds, func(k *Kind) bool { return strings.HasPrefix(r.URL.Path, k.PeerPath+"/") })
 }
 
 // peerRoutes returns the handlers for other nodes' requests, by pattern.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -79,9 +80,7 @@ func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed,
 		if err := g.View(func(tx *store.Tx) (err error) { header, err = readDumpPart(tx, next, &entries); return err }); err != nil {
 			return nil, err
 		}
-		if header.lastWrite.After(lastWrite) {
-			lastWrite = header.lastWrite
-		}
+		lastWrite = clustertime.Later(lastWrite, header.lastWrite)
 		return encodeDumpPart(header, &entries)
 	})
 	if errors.Is(err, errNeedsSnapshot) {
@@ -198,9 +197,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 				History:    true,
 			})
 			for _, e := range list {
-				if e.Time.After(header.lastWrite) {
-					header.lastWrite = e.Time
-				}
+				header.lastWrite = clustertime.Later(header.lastWrite, e.Time)
 				if err := nats.EncodeEntry(e).Write(entries); err != nil {
 					return header, err
 				}

@@ -17,8 +17,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -208,13 +210,10 @@ func (e *Engine) loadBuckets(found map[string]*Bucket) error {
 }
 
 // Buckets returns all local buckets.
-func (e *Engine) Buckets() (list []*Bucket) {
+func (e *Engine) Buckets() []*Bucket {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, b := range e.buckets {
-		list = append(list, b)
-	}
-	return list
+	return slices.Collect(maps.Values(e.buckets))
 }
 
 // bucketByID returns the bucket with an ID, or nil if there is none.

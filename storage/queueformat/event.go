@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"mime"
 	"net/http"
 	"net/url"
@@ -32,9 +33,7 @@ func (m *Message) EventID() string { return cmp.Or(DecodeAttribute(m.Header.Get(
 // Event returns the request headers that deliver the message as a CloudEvent in binary mode (HTTP binding 1.0).
 func (m *Message) Event(function, line string) http.Header {
 	h := http.Header{"Ce-Type": {"dev.perigee.queue"}, "Ce-Source": {"/functions/" + function + "/queue/" + line}, "Ce-Time": {m.Sent.Format(time.RFC3339Nano)}}
-	for name, values := range m.Header {
-		h[name] = values
-	}
+	maps.Copy(h, m.Header)
 	// If the sender used CloudEvents binary mode, the ID is delivered exactly as it was sent, because not all SDKs
 	// decode percent-encoded headers.
 	h["Ce-Specversion"], h["Ce-Id"] = []string{"1.0"}, []string{cmp.Or(m.Header.Get("Ce-Id"), encodeAttribute(m.ID))}

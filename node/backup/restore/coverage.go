@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/backup"
 	"github.com/perigee-edge/perigee/node/join"
@@ -85,9 +86,7 @@ func (s *Source) CheckLag(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if saved := lag.Since.Add(-usualLag); saved.After(end) {
-		end = saved
-	}
+	end = clustertime.Later(end, lag.Since.Add(-usualLag))
 	if !s.at.IsZero() && !s.at.After(end) {
 		return nil
 	}

@@ -97,12 +97,7 @@ func (l *Loader) Run(ctx context.Context) {
 		return
 	}
 	progress := Progress{}
-	for wait := checkInterval; ; {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return
-		}
+	for wait := checkInterval; backoff.Sleep(ctx, wait); {
 		waiting, err := l.sendAvailable(ctx, files, progress)
 		if err == nil && !waiting {
 			err = os.RemoveAll(l.Dir.Path(pendingBackupsFile))

@@ -165,7 +165,7 @@ func (a *auditor) amend(p admin.BackupProgress, since time.Time) admin.BackupPro
 
 func isDamage(err error) bool { return errors.As(err, new(*backup.DamageError)) }
 
-func awaitSignal(ctx context.Context, c chan struct{}) {
+func awaitSignal(ctx context.Context, c <-chan struct{}) {
 	select {
 	case <-c:
 	case <-ctx.Done():

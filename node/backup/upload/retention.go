@@ -60,10 +60,7 @@ func (d *destination) startPruner(ctx context.Context, st backup.Stream) *pruner
 		}
 		for d.retry(ctx, new(progress), prune) {
 			if next.IsZero() {
-				select {
-				case <-p.newCopy:
-				case <-ctx.Done():
-				}
+				awaitSignal(ctx, p.newCopy)
 				next = time.Now()
 			}
 			backoff.Sleep(ctx, max(0, time.Until(next.Add(period)))+period/prunesPerPeriod)

@@ -8,6 +8,7 @@
 package upload
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"io"
@@ -77,9 +78,7 @@ type Service struct {
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
-	if c.Interval == 0 {
-		c.Interval = time.Second
-	}
+	c.Interval = cmp.Or(c.Interval, time.Second)
 	if c.OpenBucket == nil {
 		c.OpenBucket = func(name string, c blob.S3Config) (Bucket, error) { return blob.OpenBucket(name, c) }
 	}
@@ -103,10 +102,7 @@ func (s *Service) Run(ctx context.Context) error {
 			d.assignGroups(v)
 		}
 		backoff.Sleep(ctx, s.cfg.Interval/10)
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		awaitSignal(ctx, changed)
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"hash/crc32"
 	"hash/crc64"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -81,9 +82,7 @@ func newPayload(r *http.Request) (*payload, error) {
 		p.hashes[headerMD5] = md5.New()
 	}
 	names := strings.Split(r.Header.Get("X-Amz-Trailer"), ",")
-	for name := range r.Header {
-		names = append(names, name)
-	}
+	names = slices.AppendSeq(names, maps.Keys(r.Header))
 	for _, name := range names {
 		name = http.CanonicalHeaderKey(strings.TrimSpace(name))
 		algorithm, isChecksum := strings.CutPrefix(name, checksumPrefix)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -160,10 +161,8 @@ func (d *database) endLockWait(ctx context.Context, cancel context.CancelCauseFu
 func (d *database) sleepOutsideGaps(ctx context.Context, remaining time.Duration) bool {
 	for remaining > 0 || d.group.InGap() {
 		before := d.group.GapTime()
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, max(remaining, time.Millisecond)) {
 			return false
-		case <-time.After(max(remaining, time.Millisecond)):
 		}
 		remaining = d.group.GapTime() - before
 	}
