@@ -83,7 +83,7 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	for i := range operations {
 		op, err := s.batchOpToStoreOp(r, function, bucket, &operations[i])
 		if p, ok := errors.AsType[*group.StatusError](err); ok {
-			return nil, newHTTPError(p.Status, "operation %d: %s", i+1, p.Text)
+			return nil, group.Errorf(p.Status, "operation %d: %s", i+1, p.Text)
 		} else if err != nil {
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func parseBatch(body []byte) ([]batchOperation, error) {
 		return nil, badRequest(`invalid batch: %v: send {"operations": [...]}`, cmp.Or(err, errors.New("the field \"operations\" is missing")))
 	}
 	if len(batch.Operations) > maxBatchOperations {
-		return nil, newHTTPError(http.StatusRequestEntityTooLarge, "the batch has %d operations, but the limit is %d: split it", len(batch.Operations), maxBatchOperations)
+		return nil, group.Errorf(http.StatusRequestEntityTooLarge, "the batch has %d operations, but the limit is %d: split it", len(batch.Operations), maxBatchOperations)
 	}
 	operations := make([]batchOperation, len(batch.Operations))
 	for i, raw := range batch.Operations {
@@ -281,7 +281,7 @@ func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOper
 		return op, badRequest("%s has no queue %.80q: a batch can send only to the function's own queues", function, o.Queue)
 	}
 	if len(body) > queueformat.MaxMessage {
-		return op, newHTTPError(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queueformat.MaxMessage)
+		return op, group.Errorf(http.StatusRequestEntityTooLarge, "the message has %d bytes, but the limit is %d: put the data in a bucket and send its key", len(body), queueformat.MaxMessage)
 	}
 	if mediaType, _, _ := mime.ParseMediaType(o.Type); mediaType == queueformat.BatchType || mediaType == queueformat.StructuredType {
 		return op, badRequest("a batch cannot send structured CloudEvents: send each event's data, or post the events to the queue")

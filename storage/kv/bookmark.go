@@ -47,14 +47,14 @@ func serveBookmark(function string, r *http.Request) *http.Response {
 	session := group.SessionOf(r.Context(), function)
 	switch cmp.Or(r.Method, http.MethodGet) {
 	case http.MethodGet:
-		return respond(r, http.StatusOK, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}, []byte(session.Bookmark()))
+		return group.Respond(r, http.StatusOK, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}, []byte(session.Bookmark()))
 	case http.MethodPut:
 		text, err := io.ReadAll(io.LimitReader(cmp.Or[io.ReadCloser](r.Body, http.NoBody), maxBookmarkBytes))
 		if err != nil {
-			return errorResponse(r, badRequest("the bookmark is incomplete: %v", err))
+			return group.ErrorResponse(r, badRequest("the bookmark is incomplete: %v", err))
 		}
 		session.UseBookmark(strings.TrimSpace(string(text)))
-		return respond(r, http.StatusNoContent, http.Header{}, nil)
+		return group.Respond(r, http.StatusNoContent, http.Header{}, nil)
 	}
-	return errorResponse(r, newHTTPError(http.StatusMethodNotAllowed, "%.20s is not supported: GET returns a bookmark, and PUT uses one", r.Method))
+	return group.ErrorResponse(r, group.Errorf(http.StatusMethodNotAllowed, "%.20s is not supported: GET returns a bookmark, and PUT uses one", r.Method))
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/group"
 )
 
 func TestBucketBehavesAlikeOnThePrimaryAndElsewhere(t *testing.T) {
@@ -68,7 +69,9 @@ func TestBucketBehavesAlikeOnThePrimaryAndElsewhere(t *testing.T) {
 }
 
 func TestMissingFileIsNotAMissingKey(t *testing.T) {
-	b := Bucket(func(r *http.Request) (*http.Response, error) { return errorResponse(r, fs.ErrNotExist), fs.ErrNotExist })
+	b := Bucket(func(r *http.Request) (*http.Response, error) {
+		return group.ErrorResponse(r, fs.ErrNotExist), fs.ErrNotExist
+	})
 	if _, err := b.Get(t.Context(), "a"); err == nil || errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}

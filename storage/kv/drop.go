@@ -21,7 +21,7 @@ func (s *Service) Drop(ctx context.Context, function, kind, name string) (droppe
 
 func (s *Service) serveDrop(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	query := r.URL.Query()
-	return respond(r, http.StatusNoContent, http.Header{}, nil), s.dropAtPrimary(r.Context(), r.PathValue("function"), query.Get("kind"), query.Get("name"))
+	return group.Respond(r, http.StatusNoContent, http.Header{}, nil), s.dropAtPrimary(r.Context(), r.PathValue("function"), query.Get("kind"), query.Get("name"))
 }
 
 func (s *Service) dropAtPrimary(ctx context.Context, function, kind, name string) error {

@@ -142,7 +142,7 @@ func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Re
 		return nil, badRequest("invalid dump request: %v", err)
 	}
 	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next)
-	return respond(r, http.StatusOK, http.Header{}, body), err
+	return group.Respond(r, http.StatusOK, http.Header{}, body), err
 }
 
 func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {

@@ -43,7 +43,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 			return err
 		}
 	}
-	return newHTTPError(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
+	return group.Errorf(http.StatusNotFound, "%s has no bucket %q of %s: `perigee state ls` lists them", s.cfg.Self.ID, id, function)
 }
 
 // exportFromCopies exports a store from the function's replica, or else from the first intact set-aside copy that has it.

@@ -21,7 +21,7 @@ func (s *Service) recordWrite(function, bucket string, r *http.Request, resp *ht
 		text, _ := io.ReadAll(resp.Body) // it is only a message
 		resp.Body.Close()
 		resp.Body = io.NopCloser(bytes.NewReader(text))
-		s.groups.WriteOutcomes().Record(r.Context(), store, newHTTPError(resp.StatusCode, "%s", strings.TrimSpace(string(text))))
+		s.groups.WriteOutcomes().Record(r.Context(), store, group.Errorf(resp.StatusCode, "%s", strings.TrimSpace(string(text))))
 	case resp.StatusCode < http.StatusMultipleChoices && r.Method != http.MethodDelete: // even a full store accepts deletions
 		s.groups.WriteOutcomes().Record(r.Context(), store, nil)
 	}

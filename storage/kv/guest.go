@@ -39,11 +39,11 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	declared, ok := g.manifest.State[bucket]
 	if !ok {
 		closeBody(r)
-		return errorResponse(r, errUndeclaredBucket(g.manifest.Name, bucket)), nil
+		return group.ErrorResponse(r, errUndeclaredBucket(g.manifest.Name, bucket)), nil
 	}
 	if r.Method == http.MethodOptions { // asks whether the bucket exists, which the manifest answers
 		closeBody(r)
-		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
+		return group.Respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
 
 	// A shared bucket has the manifest and the settings of the function that owns it.
@@ -52,7 +52,7 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		var err error
 		if m, err = g.service.sharedManifest(g.manifest, bucket); err != nil {
 			closeBody(r)
-			return errorResponse(r, err), nil
+			return group.ErrorResponse(r, err), nil
 		}
 		declared, ctx = m.State[bucket], context.WithValue(ctx, guestKey{}, g.manifest)
 	}
@@ -72,7 +72,7 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if resp.StatusCode == http.StatusForbidden { // the guest runs here, so the placement has only just excluded this node
 		resp.Body.Close()
 		cause := fmt.Errorf("%s may not handle the state of %s, whose placement is changing", g.service.cfg.Self.ID, m.Name)
-		resp = errorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
+		resp = group.ErrorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
 	}
 
 	if !isRead(r) {

@@ -65,7 +65,7 @@ func (s *Service) serveHasObjects(r *http.Request, _ perigee.NodeClaims) (*http.
 		return nil, group.Errorf(http.StatusBadRequest, "%v", err)
 	}
 	body, err := s.hasObjectsIn(r.Context(), r.PathValue("function"), j)
-	return respond(r, http.StatusOK, http.Header{}, body), err
+	return group.Respond(r, http.StatusOK, http.Header{}, body), err
 }
 
 // hasObjectsIn runs on the primary, and answers "true" or "false".

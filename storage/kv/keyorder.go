@@ -132,7 +132,7 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 		}
 		x.nextLogPosition = next
 	}
-	return newHTTPError(http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request")
+	return group.Errorf(http.StatusServiceUnavailable, "the bucket's keys are still being indexed: repeat the request")
 }
 
 // apply merges changes into the sorted keys.

@@ -93,7 +93,7 @@ func (s *Service) serveWrite(ctx context.Context, g *replica.Group, call *group.
 	case isBatch(r):
 		return encodeBatchResult(r, c, result)
 	case bucket == Messages && isQueueMessageRequest(r):
-		return respond(r, http.StatusNoContent, http.Header{}, nil), failureError(c.Ops, result)
+		return group.Respond(r, http.StatusNoContent, http.Header{}, nil), failureError(c.Ops, result)
 	}
 	return writeResponse(r, c.Ops[0], result)
 }

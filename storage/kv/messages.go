@@ -100,7 +100,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 		from = k.bucket.Next
 	}
 	h := http.Header{headerNextPosition: {strconv.FormatUint(from, 10)}, headerHasMore: {strconv.FormatBool(next > 0)}}
-	return respond(r, http.StatusOK, h, body.Bytes()), err
+	return group.Respond(r, http.StatusOK, h, body.Bytes()), err
 }
 
 // Post adds messages to a function's queues, and returns once they are stored like any other write. It ignores a message

@@ -24,7 +24,7 @@ import (
 func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, error) {
 	if err := s.checkOwner(r.Context(), function, bucket); err != nil {
 		closeBody(r)
-		return errorResponse(r, err), err
+		return group.ErrorResponse(r, err), err
 	}
 	resp, err := s.do(function, s.storedName(r.Context(), function, bucket), r)
 	if err == nil {
@@ -33,7 +33,7 @@ func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, 
 	if _, expected := errors.AsType[*group.StatusError](err); !expected && r.Context().Err() == nil {
 		s.log.Error("bucket request failed", "function", function, "bucket", bucket, "err", err)
 	}
-	return errorResponse(r, err), err
+	return group.ErrorResponse(r, err), err
 }
 
 // do validates a request and translates it into a form that can be repeated on any node with the same effect.
@@ -95,7 +95,7 @@ func bufferBody(r *http.Request) error {
 	return nil
 }
 
-var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in a blob store", nats.MaxValue)
+var errTooLarge = group.Errorf(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in a blob store", nats.MaxValue)
 
 // bufferedBody is the body of a request after bufferBody.
 type bufferedBody struct {

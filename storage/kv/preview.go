@@ -255,7 +255,7 @@ func (s *Service) CheckCopiedData(ctx context.Context, next *perigee.Function) e
 
 func (s *Service) serveProvenance(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	body, err := s.readProvenance(r.Context(), r.PathValue("function"))
-	return respond(r, http.StatusOK, http.Header{}, body), err
+	return group.Respond(r, http.StatusOK, http.Header{}, body), err
 }
 
 // readProvenance returns a provenance as JSON. It is zero once all copied stores have been deleted.

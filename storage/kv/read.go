@@ -49,17 +49,17 @@ func (b bucketReader) serveValue(r *http.Request, key, version string) (*http.Re
 		return nil, err
 	}
 	if !b.hasValue(e) {
-		return nil, newHTTPError(http.StatusNotFound, "key %.80q has no value", key)
+		return nil, group.Errorf(http.StatusNotFound, "key %.80q has no value", key)
 	}
 	h := validatorHeaders(e.Version, e.Time)
 	if tags := entityTags(r.Header, "If-Match"); len(tags) > 0 && !store.Matches(tags, e) {
-		return respond(r, http.StatusPreconditionFailed, h, nil), nil
+		return group.Respond(r, http.StatusPreconditionFailed, h, nil), nil
 	}
 	if store.Matches(entityTags(r.Header, "If-None-Match"), e) {
-		return respond(r, http.StatusNotModified, h, nil), nil
+		return group.Respond(r, http.StatusNotModified, h, nil), nil
 	}
 	h.Set("Content-Type", cmp.Or(e.Type, defaultMediaType))
-	return respond(r, http.StatusOK, h, e.Value), nil
+	return group.Respond(r, http.StatusOK, h, e.Value), nil
 }
 
 func validatorHeaders(v store.Version, modified time.Time) http.Header {

@@ -49,10 +49,10 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 // openRemote returns a bucket in the operator's cluster.
 func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*nats.RemoteBucket, error) {
 	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
-		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
+		return nil, group.Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
 	if len(s.natsConfig.Servers) == 0 {
-		return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
+		return nil, group.Errorf(http.StatusServiceUnavailable, "bucket %s is in NATS, but %s has no NATS server configured: set nats_servers in its node.toml", name, s.cfg.Self.ID)
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
@@ -83,9 +83,9 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 		return resp, err
 	}
 	if errors.Is(err, nats.ErrTooLarge) {
-		return nil, newHTTPError(http.StatusRequestEntityTooLarge, "%v", err)
+		return nil, group.Errorf(http.StatusRequestEntityTooLarge, "%v", err)
 	}
-	return nil, newHTTPError(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
+	return nil, group.Errorf(http.StatusServiceUnavailable, "bucket %s is in NATS, which %s can't use: %v", name, s.cfg.Self.ID, err)
 }
 
 // KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,

@@ -41,12 +41,8 @@ func checkKey(key string) error {
 	return nil
 }
 
-func newHTTPError(status int, format string, args ...any) error {
-	return group.Errorf(status, format, args...)
-}
-
 func badRequest(format string, args ...any) error {
-	return newHTTPError(http.StatusBadRequest, format, args...)
+	return group.Errorf(http.StatusBadRequest, format, args...)
 }
 
 // entityTags returns the tags in an If-Match or If-None-Match header.
@@ -80,9 +76,3 @@ func maxStale(r *http.Request) (time.Duration, bool) {
 	}
 	return 0, false
 }
-
-func respond(r *http.Request, status int, h http.Header, body []byte) *http.Response {
-	return group.Respond(r, status, h, body)
-}
-
-func errorResponse(r *http.Request, err error) *http.Response { return group.ErrorResponse(r, err) }

@@ -37,7 +37,7 @@ func (s *Service) sharedManifest(guest *perigee.Manifest, bucket string) (*perig
 
 func refusalError(r *manifest.SharingRefusal) error {
 	if r.Forbidden {
-		return newHTTPError(http.StatusForbidden, "%v", r)
+		return group.Errorf(http.StatusForbidden, "%v", r)
 	}
 	return badRequest("%v", r) // 404 would mean that the key has no value
 }

@@ -63,7 +63,7 @@ func (s *Service) currentReplica(ctx context.Context, function string) (group.Co
 	}
 	g := s.groups.CellReplica(s.cfg.View(), group.KeyNamed(function))
 	if g == nil {
-		return nil, newHTTPError(http.StatusMisdirectedRequest, "%s has no replica of the state of %s", s.cfg.Self.ID, function)
+		return nil, group.Errorf(http.StatusMisdirectedRequest, "%s has no replica of the state of %s", s.cfg.Self.ID, function)
 	}
 	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -36,7 +37,7 @@ func parseWrite(r *http.Request) (op store.Op, err error) {
 			return op, badRequest("POST adds to a number: say how much, like ?add=1; PUT writes a value")
 		}
 	default:
-		return op, newHTTPError(http.StatusMethodNotAllowed, "%.20s is not supported: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)
+		return op, group.Errorf(http.StatusMethodNotAllowed, "%.20s is not supported: use GET, HEAD, PUT, DELETE, or POST with ?add=1", r.Method)
 	}
 	return op, checkExpiry(mediaType)
 }
@@ -57,7 +58,7 @@ func writeResponse(r *http.Request, op store.Op, result store.Result) (*http.Res
 			h = validatorHeaders(current.Version, time.UnixMilli(current.Time))
 		}
 		h.Set("Content-Type", "text/plain; charset=utf-8")
-		return respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "precondition failed for %.80q: read it again\n", op.Key)), nil
+		return group.Respond(r, http.StatusPreconditionFailed, h, fmt.Appendf(nil, "precondition failed for %.80q: read it again\n", op.Key)), nil
 	}
 	if err := failureError([]store.Op{op}, result); err != nil {
 		return nil, err
@@ -67,9 +68,9 @@ func writeResponse(r *http.Request, op store.Op, result store.Result) (*http.Res
 		h.Set("Etag", version.ETag())
 	}
 	if op.Kind == store.OpAdd {
-		return respond(r, http.StatusOK, h, strconv.AppendInt(nil, result.Ops[0].Number, 10)), nil
+		return group.Respond(r, http.StatusOK, h, strconv.AppendInt(nil, result.Ops[0].Number, 10)), nil
 	}
-	return respond(r, http.StatusNoContent, h, nil), nil
+	return group.Respond(r, http.StatusNoContent, h, nil), nil
 }
 
 // failureError describes why a command failed. It returns nil if the command succeeded.
@@ -78,16 +79,16 @@ func failureError(ops []store.Op, result store.Result) error {
 	case store.Succeeded:
 		return nil
 	case store.RequestExpired:
-		return newHTTPError(http.StatusServiceUnavailable, "the write is more than %v old by the primary's clock and was not applied: synchronize the clocks of the nodes", store.RequestLifetime)
+		return group.Errorf(http.StatusServiceUnavailable, "the write is more than %v old by the primary's clock and was not applied: synchronize the clocks of the nodes", store.RequestLifetime)
 	}
 	op := ops[result.Failed]
 	switch result.Failure {
 	case store.ConditionFailed:
-		return newHTTPError(http.StatusPreconditionFailed, "the check of %.80q in bucket %s failed, so nothing was written: read it again", op.Key, op.Bucket)
+		return group.Errorf(http.StatusPreconditionFailed, "the check of %.80q in bucket %s failed, so nothing was written: read it again", op.Key, op.Bucket)
 	case store.NotInteger:
-		return newHTTPError(http.StatusConflict, "the value of %.80q is not an integer: nothing was added", op.Key)
+		return group.Errorf(http.StatusConflict, "the value of %.80q is not an integer: nothing was added", op.Key)
 	case store.Overflow:
-		return newHTTPError(http.StatusConflict, "the sum of %.80q and %d does not fit in 64 bits: nothing was added", op.Key, op.Delta)
+		return group.Errorf(http.StatusConflict, "the sum of %.80q and %d does not fit in 64 bits: nothing was added", op.Key, op.Delta)
 	}
-	return newHTTPError(http.StatusInsufficientStorage, "bucket %s is full (limit %d bytes): delete keys, or raise state.%[1]s.size in perigee.toml", op.Bucket, result.Ops[0].Number)
+	return group.Errorf(http.StatusInsufficientStorage, "bucket %s is full (limit %d bytes): delete keys, or raise state.%[1]s.size in perigee.toml", op.Bucket, result.Ops[0].Number)
 }
