@@ -188,7 +188,7 @@ func (t *loginArchive) decodeEntry(row int) *recordEntry {
 	e := &recordEntry{id: t.id(row), raw: t.encodedRecord(row), subjectKeyID: t.keyID(row), fromSnapshot: true, signer: noSigner}
 	var err error
 	if e.rec, err = record.DecodeTrusted(e.raw); err == nil {
-		e.body, err = e.rec.OpenTrusted()
+		e.body, err = e.rec.Open()
 	}
 	if err != nil {
 		panic(fmt.Sprintf("decode archived login record: %v", err))

@@ -112,7 +112,7 @@ func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc H
 
 // Decode parses a record and checks its encoding. It does not verify the signature.
 func Decode(b []byte) (*Record, error) {
-	r, err := decode(b)
+	r, err := DecodeTrusted(b)
 	if err != nil {
 		return nil, err
 	}
@@ -122,15 +122,9 @@ func Decode(b []byte) (*Record, error) {
 	return r, nil
 }
 
-// DecodeTrusted is a faster Decode for bytes that Decode has accepted before. The record aliases b.
+// DecodeTrusted is Decode without the costly check that the encoding is deterministic, for bytes that Decode has
+// accepted before. The record aliases b.
 func DecodeTrusted(b []byte) (*Record, error) {
-	if r := fastDecode(b); r != nil {
-		return r, nil
-	}
-	return decode(b)
-}
-
-func decode(b []byte) (*Record, error) {
 	if len(b) > MaxSize {
 		return nil, fmt.Errorf("decode record: %d bytes, the limit is %d", len(b), MaxSize)
 	}
@@ -162,7 +156,7 @@ func decode(b []byte) (*Record, error) {
 	return &r, nil
 }
 
-// peekFormatVersion returns the format version, which is the first array element in every version. This lets decode
+// peekFormatVersion returns the format version, which is the first array element in every version. This lets Decode
 // report a newer format without parsing the rest.
 func peekFormatVersion(b []byte) (v byte, ok bool) {
 	const array, direct = 4, 24 // CBOR major type of arrays; smallest integer that needs an extra byte
