@@ -17,7 +17,6 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -44,9 +43,9 @@ type Config struct {
 
 // Client orders certificates from one CA. It is safe for concurrent use.
 type Client struct {
-	cfg            Config
-	httpALPNClient acmez.Client  // solves http-01 and tls-alpn-01
-	dns01Client    *acmez.Client // solves dns-01; nil if not configured
+	cfg     Config
+	ca      *rfc8555.Client
+	solvers map[string]acmez.Solver // by challenge type
 
 	mu                sync.Mutex // guards pendingChallenges
 	pendingChallenges map[string][]Challenge
@@ -87,7 +86,7 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 	c := &Client{cfg: cfg, pendingChallenges: map[string][]Challenge{}}
-	c.httpALPNClient.Client = &rfc8555.Client{
+	c.ca = &rfc8555.Client{
 		Directory: cfg.Directory,
 		UserAgent: cfg.Agent,
 		HTTPClient: &http.Client{Timeout: httpTimeout, Transport: retryAfterTransport{&http.Transport{
@@ -96,9 +95,9 @@ func New(cfg Config) (*Client, error) {
 			IdleConnTimeout: time.Minute,
 		}}},
 	}
-	c.httpALPNClient.ChallengeSolvers = map[string]acmez.Solver{TypeHTTP: challengeSolver{c}, TypeTLS: challengeSolver{c}}
+	c.solvers = map[string]acmez.Solver{TypeHTTP: challengeSolver{c}, TypeTLS: challengeSolver{c}}
 	if cfg.DNS != nil {
-		c.dns01Client = &acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{rfc8555.ChallengeTypeDNS01: cfg.DNS.solver()}}
+		c.solvers[rfc8555.ChallengeTypeDNS01] = cfg.DNS.solver()
 	}
 	return c, nil
 }
@@ -115,7 +114,7 @@ func (c *Client) Ping(ctx context.Context) error {
 		return err
 	}
 	r.Header.Set("User-Agent", c.cfg.Agent)
-	resp, err := c.httpALPNClient.HTTPClient.Do(r)
+	resp, err := c.ca.HTTPClient.Do(r)
 	if err != nil {
 		return err
 	}
@@ -142,12 +141,12 @@ func (c *Client) Register(ctx context.Context) (*Account, error) {
 		a.Contact = []string{"mailto:" + c.cfg.Email}
 	}
 	if c.cfg.EABKey != "" {
-		if err := a.SetExternalAccountBinding(ctx, c.httpALPNClient.Client, rfc8555.EAB{KeyID: c.cfg.EABKey, MACKey: c.cfg.EABMAC}); err != nil {
+		if err := a.SetExternalAccountBinding(ctx, c.ca, rfc8555.EAB{KeyID: c.cfg.EABKey, MACKey: c.cfg.EABMAC}); err != nil {
 			return nil, fmt.Errorf("create an ACME account at %s with external account binding key %s: %w", c.cfg.Directory, c.cfg.EABKey, err)
 		}
 	}
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
-	if a, err = c.httpALPNClient.NewAccount(ctx, a); err != nil {
+	if a, err = c.ca.NewAccount(ctx, a); err != nil {
 		return nil, retryAfter.wrap(fmt.Errorf("create an account at %s: %w", c.cfg.Directory, err))
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
@@ -180,11 +179,11 @@ func (c *Client) ChangeKey(ctx context.Context, a *Account) (*Account, error) {
 		return nil, err
 	}
 	changed := &Account{URL: a.URL, Key: a.Next, CA: a.CA}
-	_, err = c.httpALPNClient.AccountKeyRollover(ctx, account, next.PrivateKey)
+	_, err = c.ca.AccountKeyRollover(ctx, account, next.PrivateKey)
 	if err == nil {
 		return changed, nil
 	}
-	known, lookup := c.httpALPNClient.GetAccount(ctx, rfc8555.Account{PrivateKey: next.PrivateKey})
+	known, lookup := c.ca.GetAccount(ctx, rfc8555.Account{PrivateKey: next.PrivateKey})
 	if lookup == nil && known.Location == a.URL {
 		return changed, nil // an earlier rollover succeeded but was not recorded
 	}
@@ -238,31 +237,20 @@ func (c *Certificate) Parse(name string) (*tls.Certificate, error) {
 	return &cert, nil
 }
 
-// Order obtains a certificate for a name. replaces is the previous certificate, and must be nil unless the same CA
-// issued it. Errors include ErrAccountLost, ErrNotDelivered and *RetryAfterError.
-func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x509.Certificate) (*Certificate, error) {
-	return c.order(ctx, a, name, replaces, func(ctx context.Context, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
-		return c.obtainCertificate(ctx, name, params)
-	})
-}
-
-// OrderWithChallenge is like Order, but tries only one challenge type: "http-01", "tls-alpn-01" or "dns-01". It causes
-// at most one failed validation, so that the caller can stay within the CA's limit on those.
+// OrderWithChallenge obtains a certificate for a name, with one challenge type: "http-01", "tls-alpn-01" or "dns-01".
+// It causes at most one failed validation, so that the caller can stay within the CA's limit on those. replaces is the
+// previous certificate, and must be nil unless the same CA issued it. Errors include ErrAccountLost, ErrNotDelivered
+// and *RetryAfterError.
 func (c *Client) OrderWithChallenge(ctx context.Context, a *Account, name string, replaces *x509.Certificate, challengeType string) (*Certificate, error) {
-	if challengeType == rfc8555.ChallengeTypeDNS01 && c.dns01Client != nil {
-		return c.order(ctx, a, name, replaces, obtainWith(c.dns01Client))
-	}
-
-	solver, ok := c.httpALPNClient.ChallengeSolvers[challengeType]
+	solver, ok := c.solvers[challengeType]
 	if !ok {
 		return nil, fmt.Errorf("order a certificate for %s: the challenge type %q is not configured", name, challengeType)
 	}
-	client := acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{challengeType: solver}}
-	return c.order(ctx, a, name, replaces, obtainWith(&client))
+	return c.order(ctx, a, name, replaces, challengeType, solver)
 }
 
-// order generates a key and has obtain get a certificate for it. replaces is the certificate being renewed, or nil.
-func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x509.Certificate, obtain obtainFunc) (*Certificate, error) {
+// order generates a key and obtains a certificate for it. replaces is the certificate being renewed, or nil.
+func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x509.Certificate, challengeType string, solver acmez.Solver) (*Certificate, error) {
 	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {
 		return nil, err
@@ -282,15 +270,16 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 	}
 	params.Replaces = replaces
 
+	client := &acmez.Client{Client: c.ca, ChallengeSolvers: map[string]acmez.Solver{challengeType: solver}}
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
-	chains, err := obtain(ctx, params)
+	chains, err := obtain(ctx, client, params)
 
 	// If the CA has answered with Retry-After, a second order would come too early.
 	if replaces != nil && isOrderError(err) && retryAfter.retryAt.IsZero() {
 		// A CA rejects every order that replaces a certificate that it has no record of, or that it issued to another
 		// account (RFC 9773, section 5).
 		params.Replaces = nil
-		chains, err = obtain(ctx, params)
+		chains, err = obtain(ctx, client, params)
 	}
 	if err != nil {
 		err = fmt.Errorf("order a certificate for %s at %s: %w", name, c.cfg.Directory, err)
@@ -315,29 +304,6 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 	return got, err
 }
 
-// obtainCertificate tries dns-01 first if it is configured. The name may turn out to be outside the DNS server's
-// zones, so it falls back to the other challenge types. Wildcards require dns-01.
-func (c *Client) obtainCertificate(ctx context.Context, name string, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
-	if c.dns01Client == nil {
-		return obtainWith(&c.httpALPNClient)(ctx, params)
-	}
-
-	chains, err := obtainWith(c.dns01Client)(ctx, params)
-	wasValidated := err == nil || errors.Is(err, ErrNotDelivered)
-	if wasValidated || isOrderError(err) || ctx.Err() != nil {
-		return chains, err
-	}
-	if isWildcard := strings.HasPrefix(name, "*."); isWildcard {
-		return chains, err
-	}
-
-	chains, other := obtainWith(&c.httpALPNClient)(ctx, params)
-	if other != nil {
-		return nil, fmt.Errorf("%w; acme_dns also failed: %w", other, err)
-	}
-	return chains, nil
-}
-
 // isOrderError reports whether the CA rejected the order itself, as opposed to failing a challenge.
 func isOrderError(err error) bool {
 	var p rfc8555.Problem
@@ -346,7 +312,7 @@ func isOrderError(err error) bool {
 
 // isAccountLost checks with the CA whether the account is no longer usable.
 func (c *Client) isAccountLost(ctx context.Context, a rfc8555.Account) bool {
-	known, err := c.httpALPNClient.GetAccount(ctx, rfc8555.Account{PrivateKey: a.PrivateKey})
+	known, err := c.ca.GetAccount(ctx, rfc8555.Account{PrivateKey: a.PrivateKey})
 	if err == nil {
 		return known.Status != rfc8555.StatusValid || known.Location != a.Location
 	}
@@ -357,7 +323,7 @@ func (c *Client) isAccountLost(ctx context.Context, a rfc8555.Account) bool {
 // RenewAt asks the CA when to renew a certificate and when to check again (RFC 9773). The default is to renew after two
 // thirds of its lifetime.
 func (c *Client) RenewAt(ctx context.Context, leaf *x509.Certificate) (at, again time.Time) {
-	info, err := c.httpALPNClient.GetRenewalInfo(ctx, leaf)
+	info, err := c.ca.GetRenewalInfo(ctx, leaf)
 	if err != nil || info.SelectedTime.IsZero() {
 		return LastThird(leaf), time.Now().Add(renewalPollInterval)
 	}

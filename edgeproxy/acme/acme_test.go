@@ -40,8 +40,8 @@ func newClient(t *testing.T, ca *acmetest.CA, edits ...func(*acme.Config)) (*acm
 	return c, a
 }
 
-// A challenge is served only while the order is in progress. If one challenge type fails, the other is used.
-func TestOrderTriesOtherChallengeTypeWhenFirstFails(t *testing.T) {
+// A challenge is served only while the order is in progress. If one challenge type fails, the other can be used.
+func TestOrderSucceedsWithOtherChallengeTypeAfterFirstFails(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	var c *acme.Client
@@ -58,7 +58,10 @@ func TestOrderTriesOtherChallengeTypeWhenFirstFails(t *testing.T) {
 		return nil
 	}
 	c, a := newClient(t, ca)
-	cert, err := c.Order(t.Context(), a, "a.shop.example", nil)
+	if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeTLS); err == nil {
+		t.Fatal("the order succeeded although its challenge failed")
+	}
+	cert, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,11 +83,11 @@ func TestOrderErrorTellsLostCAAccountFromFailedChallenge(t *testing.T) {
 		ca := acmetest.NewCA(t)
 		ca.Types, ca.Ask = []string{"http-01"}, func(string, string, string) error { return errors.New("nobody answers") }
 		c, a := newClient(t, ca)
-		if _, err := c.Order(t.Context(), a, "a.shop.example", nil); err == nil || errors.Is(err, acme.ErrAccountLost) {
+		if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP); err == nil || errors.Is(err, acme.ErrAccountLost) {
 			t.Errorf("a name that is not proven: %v", err)
 		}
 		lose(ca)
-		if _, err := c.Order(t.Context(), a, "a.shop.example", nil); !errors.Is(err, acme.ErrAccountLost) {
+		if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP); !errors.Is(err, acme.ErrAccountLost) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -103,7 +106,7 @@ func TestRenewalSucceedsWhenCARejectsReferenceToOldCertificate(t *testing.T) {
 		return retryAfter
 	}
 	c, a := newClient(t, ca)
-	cert, err := c.Order(t.Context(), a, name, nil)
+	cert, err := c.OrderWithChallenge(t.Context(), a, name, nil, acme.TypeHTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,13 +114,13 @@ func TestRenewalSucceedsWhenCARejectsReferenceToOldCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Order(t.Context(), a, name, old.Leaf); err != nil || ca.Orders(name) != 2 {
+	if _, err := c.OrderWithChallenge(t.Context(), a, name, old.Leaf, acme.TypeHTTP); err != nil || ca.Orders(name) != 2 {
 		t.Errorf("renewal: %v after %d orders, want success after 2", err, ca.Orders(name))
 	}
 
 	rejection, retryAfter = nil, "7200"
 	var later *acme.RetryAfterError
-	if _, err := c.Order(t.Context(), a, name, old.Leaf); !errors.As(err, &later) || rateLimited != 1 {
+	if _, err := c.OrderWithChallenge(t.Context(), a, name, old.Leaf, acme.TypeHTTP); !errors.As(err, &later) || rateLimited != 1 {
 		t.Errorf("renewal under a rate limit: %v after %d attempts, want a retry time after 1", err, rateLimited)
 	}
 }
@@ -133,7 +136,7 @@ func TestRetryAfterFromCAIsClampedToMinimumAndMaximum(t *testing.T) {
 	}
 	c, a := newClient(t, ca)
 	says = ""
-	cert, err := c.Order(t.Context(), a, "a.shop.example", nil)
+	cert, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +150,7 @@ func TestRetryAfterFromCAIsClampedToMinimumAndMaximum(t *testing.T) {
 	} {
 		says = said
 		var later *acme.RetryAfterError
-		if _, err := c.Order(t.Context(), a, "a.shop.example", nil); !errors.As(err, &later) || time.Until(later.At).Round(time.Minute) != want {
+		if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP); !errors.As(err, &later) || time.Until(later.At).Round(time.Minute) != want {
 			t.Errorf("Retry-After %s: %v, want %v", said, err, want)
 		}
 		if _, again := c.RenewAt(t.Context(), parsed.Leaf); time.Until(again).Round(time.Minute) != want {
@@ -165,7 +168,7 @@ func TestOrderRejectsCertificateForOtherKey(t *testing.T) {
 	}
 	ca.Key = func(any) any { return &other.PublicKey }
 	c, a := newClient(t, ca)
-	if _, err := c.Order(t.Context(), a, "a.shop.example", nil); err == nil || !strings.Contains(err.Error(), "private key does not match") {
+	if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP); err == nil || !strings.Contains(err.Error(), "private key does not match") {
 		t.Errorf("a certificate for another key: %v", err)
 	}
 }
@@ -187,11 +190,11 @@ func TestChangeKeyIsIdempotentAndRetiresOldKey(t *testing.T) {
 		if changed.URL != a.URL || !bytes.Equal(changed.Key, next.Next) || changed.Next != nil || changed.CA.Directory != ca.Directory() {
 			t.Errorf("changed to %+v", changed)
 		}
-		if _, err := c.Order(t.Context(), changed, "a.shop.example", nil); err != nil {
+		if _, err := c.OrderWithChallenge(t.Context(), changed, "a.shop.example", nil, acme.TypeHTTP); err != nil {
 			t.Error(err)
 		}
 	}
-	if _, err := c.Order(t.Context(), a, "a.shop.example", nil); !acme.Refused(err) {
+	if _, err := c.OrderWithChallenge(t.Context(), a, "a.shop.example", nil, acme.TypeHTTP); !acme.Refused(err) {
 		t.Errorf("an order with the key before: %v", err)
 	}
 	other, err := a.WithNext()
@@ -227,7 +230,7 @@ func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 		}
 	}
 	c, a := newClient(t, ca, with(key[2]))
-	cert, err := c.Order(t.Context(), a, "*.shop.example", nil)
+	cert, err := c.OrderWithChallenge(t.Context(), a, "*.shop.example", nil, "dns-01")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,17 +241,21 @@ func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 		t.Errorf("%d updates taken, %d refused, %d records left, want 2, 0, 0", taken, refused, left)
 	}
 
-	// Names outside the zone are validated as if no zone were configured.
+	// Outside the zone, dns-01 fails without spending a validation, and another type works.
 	ca.Types = []string{"dns-01", "http-01"}
 	var by []string
 	ca.Ask = func(_, kind, _ string) error {
 		by = append(by, kind)
 		return nil
 	}
-	for _, name := range []string{"b.shop.example", "b.elsewhere.example"} {
-		if _, err := c.Order(t.Context(), a, name, nil); err != nil {
-			t.Error(err)
-		}
+	if _, err := c.OrderWithChallenge(t.Context(), a, "b.shop.example", nil, "dns-01"); err != nil {
+		t.Error(err)
+	}
+	if _, err := c.OrderWithChallenge(t.Context(), a, "b.elsewhere.example", nil, "dns-01"); err == nil {
+		t.Error("dns-01 succeeded outside the zone")
+	}
+	if _, err := c.OrderWithChallenge(t.Context(), a, "b.elsewhere.example", nil, acme.TypeHTTP); err != nil {
+		t.Error(err)
 	}
 	if fmt.Sprint(by) != "[dns-01 http-01]" {
 		t.Errorf("proven by %v, want by DNS in the zone and by HTTP outside", by)
@@ -259,7 +266,7 @@ func TestWildcardOrderUsesSignedDNSUpdate(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	c, a = newClient(t, ca, with("b3RoZXIgc2VjcmV0"))
-	if _, err := c.Order(ctx, a, "*.shop.example", nil); err == nil || !strings.Contains(err.Error(), "adding temporary record") {
+	if _, err := c.OrderWithChallenge(ctx, a, "*.shop.example", nil, "dns-01"); err == nil || !strings.Contains(err.Error(), "adding temporary record") {
 		t.Errorf("with another key: %v", err)
 	}
 	if taken, refused, left := zone.Updates(); taken != before || refused == 0 || left != 0 {

@@ -14,23 +14,18 @@ import (
 // refusal arrived. The certificate may exist, and count towards the CA's limits.
 var ErrNotDelivered = errors.New("the CA has not delivered the certificate")
 
-// obtainFunc places one order.
-type obtainFunc func(context.Context, acmez.OrderParameters) ([]rfc8555.Certificate, error)
+// obtain places one order. Its errors include ErrNotDelivered.
+func obtain(ctx context.Context, client *acmez.Client, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
+	csr := &watchedCSR{source: params.CSR}
+	params.CSR = csr
+	chains, err := client.ObtainCertificate(ctx, params)
 
-// obtainWith returns a client's ObtainCertificate, whose errors include ErrNotDelivered.
-func obtainWith(client *acmez.Client) obtainFunc {
-	return func(ctx context.Context, params acmez.OrderParameters) ([]rfc8555.Certificate, error) {
-		csr := &watchedCSR{source: params.CSR}
-		params.CSR = csr
-		chains, err := client.ObtainCertificate(ctx, params)
-
-		// The problem of an order that has become invalid is a pointer.
-		refused := errors.As(err, new(rfc8555.Problem)) || errors.As(err, new(*rfc8555.Problem))
-		if err != nil && csr.requested && !refused {
-			return nil, fmt.Errorf("%w: %w", ErrNotDelivered, err)
-		}
-		return chains, err
+	// The problem of an order that has become invalid is a pointer.
+	refused := errors.As(err, new(rfc8555.Problem)) || errors.As(err, new(*rfc8555.Problem))
+	if err != nil && csr.requested && !refused {
+		return nil, fmt.Errorf("%w: %w", ErrNotDelivered, err)
 	}
+	return chains, err
 }
 
 // watchedCSR notices that an order is being finalized, which is when acmez asks for the CSR.

@@ -55,13 +55,13 @@ func TestCAMayTakeMinutesToSign(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.httpALPNClient.HTTPClient.Transport = ca
+			c.ca.HTTPClient.Transport = ca
 			account, err := c.Register(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 
-			_, err = c.Order(t.Context(), account, "shop.example", nil)
+			_, err = c.OrderWithChallenge(t.Context(), account, "shop.example", nil, TypeHTTP)
 			if (err != nil) != test.fails || errors.Is(err, ErrNotDelivered) != test.undelivered {
 				t.Errorf("%+v: %v", test, err)
 			}

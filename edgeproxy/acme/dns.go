@@ -7,7 +7,6 @@ import (
 
 	"github.com/caddyserver/certmagic"
 	"github.com/libdns/rfc2136"
-	"github.com/mholt/acmez/v3"
 	rfc8555 "github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 )
@@ -37,11 +36,10 @@ func (d *DNS) solver() *certmagic.DNS01Solver {
 	}}
 }
 
-// OrderWithTXT is like Order, but the caller serves the dns-01 challenge. publish must return once all name servers
-// answer with the TXT value. The caller removes the record afterwards.
+// OrderWithTXT is like OrderWithChallenge, but the caller serves the dns-01 challenge. publish must return once all
+// name servers answer with the TXT value. The caller removes the record afterwards.
 func (c *Client) OrderWithTXT(ctx context.Context, a *Account, name string, replaces *x509.Certificate, publish func(ctx context.Context, value string) error) (*Certificate, error) {
-	client := acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{rfc8555.ChallengeTypeDNS01: txtSolver(publish)}}
-	return c.order(ctx, a, name, replaces, obtainWith(&client))
+	return c.order(ctx, a, name, replaces, rfc8555.ChallengeTypeDNS01, txtSolver(publish))
 }
 
 // txtSolver implements acmez.Solver with the publish function of OrderWithTXT.

@@ -286,7 +286,7 @@ func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 		return a, e
 	}
 	second, e := rekeyed(first, e.Version)
-	if _, err := s.issuer.acmeClient.Load().Order(t.Context(), first, "b.shop.example", nil); !acme.Refused(err) {
+	if _, err := s.issuer.acmeClient.Load().OrderWithChallenge(t.Context(), first, "b.shop.example", nil, acme.TypeHTTP); !acme.Refused(err) {
 		t.Errorf("an order with the key that the removed node knows: %v", err)
 	}
 
@@ -309,7 +309,7 @@ func TestIssuerRemovalRotatesAccountKey(t *testing.T) {
 		}
 		second, e = third, now
 	}
-	if _, err := s.issuer.acmeClient.Load().Order(t.Context(), second, "b.shop.example", nil); err != nil {
+	if _, err := s.issuer.acmeClient.Load().OrderWithChallenge(t.Context(), second, "b.shop.example", nil, acme.TypeHTTP); err != nil {
 		t.Error(err)
 	}
 	if n := ca.Accounts(); n != 1 {
