@@ -154,7 +154,7 @@ func (s placeScenario) newGateway(t *testing.T, phase *atomic.Pointer[placePhase
 	w := newWorld("syd-1", "fra-1")
 	costs := profile.Costs(w.view.Load().Desired.Functions["hello"], w.view.Load())
 	return newProxy(t, w, "syd-1", local, hops, withoutLog, func(cfg *Config) {
-		cfg.RouteCost = func(_ *perigee.Function, _, path string) *placement.RouteCost {
+		cfg.ClassCost = func(_ *perigee.Function, _, path string, _ placement.RouteClass) *placement.RouteCost {
 			switch path {
 			case "/":
 				return &costs[0]

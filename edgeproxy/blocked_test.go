@@ -41,7 +41,7 @@ func TestNoRequestGoesToABlockedNodeWhileAnotherServes(t *testing.T) {
 				costs := profile.Costs(fn, w.view.Load())
 				local := localAfter(func(*http.Request) time.Duration { return time.Millisecond })
 				p := newProxy(t, w, "syd-1", local, newHops().on("fra-1", respondsAfter(time.Second, inFrankfurt)), withoutLog, func(cfg *Config) {
-					cfg.RouteCost = func(*perigee.Function, string, string) *placement.RouteCost { return &costs[0] }
+					cfg.ClassCost = func(*perigee.Function, string, string, placement.RouteClass) *placement.RouteCost { return &costs[0] }
 				})
 
 				if got := sendFor(p, 3*time.Minute, nil); len(got) != 1 || got[tt.want] == 0 {

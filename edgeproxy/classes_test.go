@@ -22,7 +22,7 @@ func withQueries(w *world, fromSydney time.Duration) func(*Config) {
 	}
 	costs := p.Costs(w.view.Load().Desired.Functions["hello"], w.view.Load())
 	return func(cfg *Config) {
-		cfg.RouteCost = func(*perigee.Function, string, string) *placement.RouteCost { return &costs[0] }
+		cfg.ClassCost = func(*perigee.Function, string, string, placement.RouteClass) *placement.RouteCost { return &costs[0] }
 	}
 }
 

@@ -58,7 +58,7 @@ func TestRushOnOneRouteLeavesPagesAtTheEdge(t *testing.T) {
 		profile := placement.Profile{Routes: []placement.RouteProfile{{Name: "GET /"}, {Name: "GET /api", Trips: oneCall}}}
 		costs := profile.Costs(w.view.Load().Desired.Functions["hello"], w.view.Load())
 		withRoutes := func(cfg *Config) {
-			cfg.RouteCost = func(_ *perigee.Function, _, path string) *placement.RouteCost {
+			cfg.ClassCost = func(_ *perigee.Function, _, path string, _ placement.RouteClass) *placement.RouteCost {
 				switch {
 				case costs == nil:
 					return nil

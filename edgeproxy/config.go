@@ -52,11 +52,8 @@ type Config struct {
 	// clients.
 	Split func(*perigee.View, *perigee.Function) *placement.Split
 
-	// RouteCost returns the cost of a request's route, or nil if none of the function's routes follows its data. It must
-	// not block, and may be nil.
-	RouteCost func(fn *perigee.Function, method, path string) *placement.RouteCost
-
-	// ClassCost is like RouteCost, but also gets the request's class. If it is set, RouteCost is not used.
+	// ClassCost returns the cost of a request's route and class, or nil if none of the function's routes follows its
+	// data. It must not block, and may be nil.
 	ClassCost func(fn *perigee.Function, method, path string, class placement.RouteClass) *placement.RouteCost
 
 	// CallFree supplies placement.Demand.CallFree for a request. It may be nil, and must not block.
@@ -105,10 +102,8 @@ type Config struct {
 	// node are rejected. If Peer is nil, the claim is trusted.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)
 
-	HTTPS   string       // TCP address for HTTPS, opened by New; "" = off
-	HTTP    string       // TCP address for plain HTTP, opened by New; "" = off
-	OnHTTPS net.Listener // used instead of HTTPS; the Proxy closes it
-	OnHTTP  net.Listener // used instead of HTTP; the Proxy closes it
+	OnHTTPS net.Listener // serves HTTPS, or nil; the Proxy closes it
+	OnHTTP  net.Listener // serves plain HTTP, or nil; the Proxy closes it
 
 	// OnHTTP3 is the UDP socket for HTTP/3. Clients must be able to reach it at the same address as HTTPS, because
 	// Alt-Svc advertises only its port. The Proxy closes it. If it is nil, HTTP/3 is disabled.
@@ -157,11 +152,10 @@ type Config struct {
 	WebRoot *x509.Certificate // root that issued chains must verify against; nil skips the check
 	CertDir string            // holds the web certificates and their keys; required for HTTPS
 
-	Receipt string // default receipt level: "full", "region" or "off"; if empty, "region", or "full" with Dev
+	Receipt string // default receipt level: "full", "region" or "off"; if empty, "region"
 	// ServerTiming acts as if every manifest had server_timing.
 	ServerTiming bool
 	Steer        string // highest steering level that functions may allow: "off", "prefer" or "force" (the default)
-	Dev          bool   // development mode
 
 	StallTimeout time.Duration // longest pause while a client sends or reads a body; default 60 s
 	IdleTimeout  time.Duration // how long a connection may wait for a request; default 2 min
@@ -267,13 +261,12 @@ type LastCandidate interface{ Alone() bool }
 
 // validate checks the fields whose validity does not depend on a default.
 func (cfg *Config) validate() error {
-	servesHTTPS := cfg.HTTPS != "" || cfg.OnHTTPS != nil
 	switch {
 	case cfg.Self == "" || cfg.Region == "":
 		return fmt.Errorf("edgeproxy: Config.Self and Config.Region are required, got %q and %q", cfg.Self, cfg.Region)
 	case cfg.View == nil || cfg.Local == nil || cfg.Hops == nil:
 		return errors.New("edgeproxy: Config.View, Config.Local and Config.Hops are required")
-	case servesHTTPS && (cfg.SignWeb == nil || cfg.CertDir == ""):
+	case cfg.OnHTTPS != nil && (cfg.SignWeb == nil || cfg.CertDir == ""):
 		return errors.New("edgeproxy: HTTPS requires Config.SignWeb and Config.CertDir")
 	case cfg.StallTimeout < 0 || cfg.IdleTimeout < 0:
 		return errors.New("edgeproxy: timeouts can't be negative")
@@ -281,7 +274,7 @@ func (cfg *Config) validate() error {
 		return fmt.Errorf("edgeproxy: invalid TraceSample %v: expected a fraction from 0 to 1", cfg.TraceSample)
 	case cfg.MaxConns < 0 || cfg.MaxConnsPerIP < 0:
 		return errors.New("edgeproxy: connection limits can't be negative")
-	case cfg.OnHTTP3 != nil && !servesHTTPS:
+	case cfg.OnHTTP3 != nil && cfg.OnHTTPS == nil:
 		return errors.New("edgeproxy: HTTP/3 needs HTTPS, where it is advertised to clients")
 	}
 	return nil
@@ -293,12 +286,7 @@ func (cfg *Config) applyDefaults() error {
 		return err
 	}
 
-	if cfg.Receipt == "" {
-		cfg.Receipt = ReceiptRegion
-		if cfg.Dev {
-			cfg.Receipt = ReceiptFull
-		}
-	}
+	cfg.Receipt = cmp.Or(cfg.Receipt, ReceiptRegion)
 	cfg.Steer = cmp.Or(cfg.Steer, steerForce)
 	if !slices.Contains(steerLevels, cfg.Steer) {
 		return fmt.Errorf("edgeproxy: invalid Steer level %q: expected one of %q", cfg.Steer, steerLevels)

@@ -500,11 +500,6 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := func() Config {
 		return Config{Self: "fra-1", Region: "fra", View: w.view.Load, Local: newLocal(nil), Hops: newHops()}
 	}
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer taken.Close()
 	for name, edit := range map[string]func(*Config){
 		"no name":         func(c *Config) { c.Self = "" },
 		"no region":       func(c *Config) { c.Region = "" },
@@ -512,10 +507,9 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		"no local":        func(c *Config) { c.Local = nil },
 		"no hops":         func(c *Config) { c.Hops = nil },
 		"receipt":         func(c *Config) { c.Receipt = "some" },
-		"HTTPS unsigned":  func(c *Config) { c.HTTPS = "127.0.0.1:0" },
+		"HTTPS unsigned":  func(c *Config) { c.OnHTTPS = loopbackListener(t) },
 		"negative":        func(c *Config) { c.StallTimeout = -1 },
-		"port taken":      func(c *Config) { c.HTTP = taken.Addr().String() },
-		"HTTPS, no place": func(c *Config) { c.HTTPS = "127.0.0.1:0"; c.SignWeb = newCA(t).sign },
+		"HTTPS, no place": func(c *Config) { c.OnHTTPS = loopbackListener(t); c.SignWeb = newCA(t).sign },
 	} {
 		cfg := good()
 		edit(&cfg)

@@ -104,9 +104,20 @@ func (ca *testCA) pool() *x509.CertPool {
 func withTLS(t testing.TB, ca *testCA) func(*Config) {
 	dir := t.TempDir()
 	return func(cfg *Config) {
-		cfg.HTTPS, cfg.HTTP = "127.0.0.1:0", "127.0.0.1:0"
+		cfg.OnHTTPS = loopbackListener(t)
+		cfg.OnHTTP = loopbackListener(t)
 		cfg.SignWeb, cfg.WebRoot, cfg.CertDir = ca.sign, ca.cert, dir
 	}
+}
+
+func loopbackListener(t testing.TB) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() }) // the proxy may have closed it
+	return l
 }
 
 // run runs a proxy until the test ends, or until stop is called.

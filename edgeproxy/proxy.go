@@ -101,7 +101,7 @@ func New(cfg Config) (*Proxy, error) {
 	p.lifetimeCtx, p.cancelLifetime = context.WithCancel(context.Background())
 	p.drainBegan, p.beginDrain = context.WithCancel(context.Background())
 	p.drainTimedOut, p.timeOutDrain = context.WithCancel(context.Background())
-	if cfg.HTTPS != "" || cfg.OnHTTPS != nil {
+	if cfg.OnHTTPS != nil {
 		p.certs = newCertManager(&p.cfg, func(host string) bool {
 			_, ok := p.mayTerminateTLS(p.cfg.View(), host)
 			return ok
@@ -121,29 +121,17 @@ func New(cfg Config) (*Proxy, error) {
 			p.altSvc = fmt.Sprintf(`h3=":%s"; ma=%d`, port, int(altSvcMaxAge.Seconds()))
 		}
 	}
-	if err := p.addListener(cfg.OnHTTPS, cfg.HTTPS, true); err != nil {
-		p.closeListeners()
-		return nil, err
+	if cfg.OnHTTPS != nil {
+		p.addListener(cfg.OnHTTPS, true)
 	}
-	if err := p.addListener(cfg.OnHTTP, cfg.HTTP, false); err != nil {
-		p.closeListeners()
-		return nil, err
+	if cfg.OnHTTP != nil {
+		p.addListener(cfg.OnHTTP, false)
 	}
 	return p, nil
 }
 
-// addListener prepares a server for l or, if l is nil, for a new socket at addr. Without either, it does nothing.
-func (p *Proxy) addListener(l net.Listener, addr string, withTLS bool) error {
-	if l == nil {
-		if addr == "" {
-			return nil
-		}
-		var err error
-		if l, err = net.Listen("tcp", addr); err != nil {
-			return fmt.Errorf("listen on %s: %w", addr, err)
-		}
-	}
-
+// addListener prepares a server for l.
+func (p *Proxy) addListener(l net.Listener, withTLS bool) {
 	l = &conn.Listener{
 		Listener: l,
 		Limiter:  p.connLimiter,
@@ -157,7 +145,6 @@ func (p *Proxy) addListener(l net.Listener, addr string, withTLS bool) error {
 		l = p.sniRouter
 	}
 	p.listeners = append(p.listeners, listener{l, p.newServer(withTLS), withTLS})
-	return nil
 }
 
 // Addrs returns the listener addresses. An address is nil if that listener is disabled.

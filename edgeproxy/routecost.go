@@ -29,8 +29,6 @@ type routeKey struct {
 func (v *requestState) findRouteCost(r *http.Request) {
 	if find := v.proxy.cfg.ClassCost; find != nil {
 		v.routeCost = find(v.fn, r.Method, r.URL.Path, routestats.ClassOf(r, v.proxy.cfg.Region))
-	} else if find := v.proxy.cfg.RouteCost; find != nil {
-		v.routeCost = find(v.fn, r.Method, r.URL.Path)
 	}
 	if forwarded := v.routeCost.WhenForwarded(); forwarded != nil && !v.hasReplicaInRegion() {
 		v.routeCost = forwarded

@@ -34,7 +34,7 @@ func TestRouteWithOneQueryMakesNoDetour(t *testing.T) {
 					on("syd-2", respondsAfter(250*time.Millisecond, inSydney))
 				local := localAfter(func(*http.Request) time.Duration { return 250 * time.Millisecond })
 				p := newProxy(t, w, "syd-1", local, hops, withoutLog, func(cfg *Config) {
-					cfg.RouteCost = func(*perigee.Function, string, string) *placement.RouteCost { return &costs[0] }
+					cfg.ClassCost = func(*perigee.Function, string, string, placement.RouteClass) *placement.RouteCost { return &costs[0] }
 				})
 				if got := sendFor(p, time.Minute, nil); len(got) != 1 || got[tt.want] == 0 {
 					t.Errorf("statuses = %v, want only %d", got, tt.want)

@@ -181,9 +181,6 @@ func TestFunctionReceiptLevelOverridesNodeDefault(t *testing.T) {
 			t.Errorf("node %q, function %q: %+v %v", c.node, c.function, r, ok)
 		}
 	}
-	dev := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), func(cfg *Config) { cfg.Receipt, cfg.Dev = "", true })
-	rec, _ := send(dev, request("GET", "/", nil))
-	equal(t, "in dev", receiptOf(t, rec.Header()).Node, "fra-1")
 }
 
 func TestGuestResponseHeadersAreSanitized(t *testing.T) {

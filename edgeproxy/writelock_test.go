@@ -19,7 +19,7 @@ func withTransactions(w *world) func(*Config) {
 	}}}
 	costs := p.Costs(w.view.Load().Desired.Functions["hello"], w.view.Load())
 	return func(cfg *Config) {
-		cfg.RouteCost = func(*perigee.Function, string, string) *placement.RouteCost { return &costs[0] }
+		cfg.ClassCost = func(*perigee.Function, string, string, placement.RouteClass) *placement.RouteCost { return &costs[0] }
 	}
 }
 
