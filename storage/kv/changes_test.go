@@ -59,7 +59,7 @@ func TestChangeFeedNeitherMissesNorRepeatsWhenPrimaryMoves(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := w.node[at].Transport(function, map[string]perigee.Bucket{"cart": {}}, nil).RoundTrip(r)
+		resp, err := w.node[at].TransportFor(&perigee.Manifest{Name: function, State: map[string]perigee.Bucket{"cart": {}}}, nil).RoundTrip(r)
 		if err != nil || resp.StatusCode != http.StatusNoContent {
 			t.Fatalf("%s %s: %v, %v", method, key, resp, err)
 		}

@@ -19,13 +19,8 @@ type guestTransport struct {
 	next     http.RoundTripper
 }
 
-// Transport returns a RoundTripper for the outbound requests of a function with the given buckets. It serves requests
-// to buckets and passes all others to next.
-func (s *Service) Transport(function string, buckets map[string]perigee.Bucket, next http.RoundTripper) http.RoundTripper {
-	return s.TransportFor(&perigee.Manifest{Name: function, State: buckets}, next)
-}
-
-// TransportFor is like Transport. It also lets a batch send to the manifest's queues before the revision is live.
+// TransportFor returns a RoundTripper for a function's outbound requests. It serves requests to the manifest's buckets
+// and passes all others to next. A batch can send to the manifest's queues before the revision is live.
 func (s *Service) TransportFor(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper {
 	return &guestTransport{s, m, next}
 }

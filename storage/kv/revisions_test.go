@@ -33,7 +33,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 			})
 		}
 	}
-	candidate := w.node["ams-1"].Transport(function, map[string]perigee.Bucket{"added": {History: 1}}, nil)
+	candidate := w.node["ams-1"].TransportFor(&perigee.Manifest{Name: function, State: map[string]perigee.Bucket{"added": {History: 1}}}, nil)
 	if resp := must(candidate.RoundTrip(put("http://added.state.internal/a"))); resp.StatusCode != http.StatusNoContent {
 		t.Fatalf("the new revision got %s from its new bucket", resp.Status)
 	}

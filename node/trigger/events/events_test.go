@@ -114,7 +114,7 @@ func (w *world) start() (r *Runner, stop func()) {
 func (w *world) put(key, trigger string) {
 	w.t.Helper()
 	r := httptest.NewRequestWithContext(perigee.WithTrigger(w.t.Context(), trigger), http.MethodPut, "http://cart.state.internal/"+key, strings.NewReader("v"))
-	resp, err := w.state.Transport("digest", map[string]perigee.Bucket{"cart": {}}, nil).RoundTrip(r)
+	resp, err := w.state.TransportFor(&perigee.Manifest{Name: "digest", State: map[string]perigee.Bucket{"cart": {}}}, nil).RoundTrip(r)
 	if err != nil || resp.StatusCode != http.StatusNoContent {
 		w.t.Fatalf("put %s: %v, %v", key, resp, err)
 	}

@@ -37,7 +37,7 @@ func TestSenderNeedsPermissionFromOldAndNewRevisionAfterFailedRollout(t *testing
 			return &placement.Rollout{Stage: placement.StageStopped, Live: "new", Before: "old"}
 		}
 		shop := &perigee.Manifest{Name: "shop", Outbound: []string{"fn:digest"}}
-		resp, err := r.Transport(shop, nil).RoundTrip(httptest.NewRequest(http.MethodPost, "http://mail.digest.queue.internal/", nil))
+		resp, err := r.RevisionTransport(&perigee.Revision{Manifest: *shop}, nil).RoundTrip(httptest.NewRequest(http.MethodPost, "http://mail.digest.queue.internal/", nil))
 		if err != nil || resp.StatusCode != c.want {
 			t.Errorf("%s: got %v, %v, want status %d", name, resp, err, c.want)
 		}

@@ -295,7 +295,7 @@ func TestRevisionCanSendToItsNewQueueBeforeDeployIsRecorded(t *testing.T) {
 	t.Parallel()
 	r := newWorld(t, nil).runner()
 	m := &perigee.Manifest{Name: "digest", On: []perigee.Trigger{{Queue: "mail"}}}
-	resp, err := r.Transport(m, nil).RoundTrip(httptest.NewRequest(http.MethodPost, mailURL, nil))
+	resp, err := r.RevisionTransport(&perigee.Revision{Manifest: *m}, nil).RoundTrip(httptest.NewRequest(http.MethodPost, mailURL, nil))
 	if err != nil || resp.StatusCode != http.StatusAccepted {
 		t.Errorf("got %v, %v", resp, err)
 	}

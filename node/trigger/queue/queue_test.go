@@ -121,7 +121,7 @@ func (w *world) post(r *Runner, url, body string, header http.Header) (status in
 	w.t.Helper()
 	in := httptest.NewRequestWithContext(w.t.Context(), http.MethodPost, url, strings.NewReader(body))
 	maps.Copy(in.Header, header)
-	resp, err := r.Transport(&w.View().Desired.Functions["digest"].Live.Manifest, http.DefaultTransport).RoundTrip(in)
+	resp, err := r.RevisionTransport(&perigee.Revision{Manifest: w.View().Desired.Functions["digest"].Live.Manifest}, http.DefaultTransport).RoundTrip(in)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -36,11 +36,6 @@ func (r *Runner) RevisionTransport(rev *perigee.Revision, next http.RoundTripper
 	return &guestTransport{r, rev, next}
 }
 
-// Transport is RevisionTransport for a revision whose author is unknown.
-func (r *Runner) Transport(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper {
-	return r.RevisionTransport(&perigee.Revision{Manifest: *m}, next)
-}
-
 // RoundTrip implements http.RoundTripper. An invalid queue request gets an error response, not an error.
 func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL == nil || r.URL.Scheme != "http" {

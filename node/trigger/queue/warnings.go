@@ -41,14 +41,6 @@ type Warning struct {
 	Text     string
 }
 
-// Worries returns the text of each warning.
-func (r *Runner) Worries() (out []string) {
-	for _, w := range r.Warnings() {
-		out = append(out, w.Text)
-	}
-	return out
-}
-
 // Warnings returns a warning for each queue on this node that is failing or behind, has dead letters, or has messages that no
 // trigger receives.
 func (r *Runner) Warnings() (out []Warning) {
