@@ -37,7 +37,6 @@ type object struct {
 	posted    chan struct{}
 	clients   clientregion.Clients
 	memory    atomic.Int64 // bytes of its instance
-	lastEvent atomic.Int64 // Unix nanoseconds
 	shortages atomic.Int64 // times that the node has lacked memory for its instances
 	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
 	outputWaits atomic.Bool
@@ -55,11 +54,10 @@ type object struct {
 	path    string
 	endLife context.CancelFunc
 	awake   bool
-	since   time.Time
 }
 
 func newObject(t *term, ref objectdb.Ref) *object {
-	o := &object{term: t, ref: ref, posted: make(chan struct{}, 1), since: time.Now()}
+	o := &object{term: t, ref: ref, posted: make(chan struct{}, 1)}
 	o.meter = t.service.locality.Meter(t.key, ref)
 	o.mailbox = mailbox.NewForObject(t.service.budgetOf(t.key.Function), func() { signal(o.posted) })
 	return o
@@ -79,12 +77,13 @@ func (o *object) describe() Active {
 		Cell:      o.term.key.Cell,
 		Namespace: o.ref.Namespace,
 		ID:        o.ref.ID,
-		LastEvent: time.Unix(0, o.lastEvent.Load()),
 	}
 	a.Calls, a.Sockets = o.mailbox.Channels()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if a.Name, a.Awake, a.Since = o.name, o.awake, o.since; a.Awake {
+	a.Name = o.name
+	a.Awake = o.awake
+	if a.Awake {
 		a.MemoryBytes = o.memory.Load()
 	}
 	return a
@@ -351,7 +350,7 @@ func ticketOf(storage *objectdb.Storage, check mailbox.Check) mailbox.Ticket {
 func (o *object) setAwake(awake bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.awake, o.since = awake, time.Now()
+	o.awake = awake
 	if gauge := o.term.service.cfg.Metrics.awake; awake {
 		gauge.Inc()
 	} else {

@@ -88,7 +88,6 @@ func (c *servedCall) observe(kind eventKind, started time.Time, last mailbox.Fra
 	o, now := c.object, time.Now()
 	cfg := &o.term.service.cfg
 	cfg.Metrics.events[kind].Inc()
-	o.lastEvent.Store(now.UnixNano())
 	s := o.summary(c.head.requestID, eventMethods[kind], started)
 	s.Duration, s.Bytes = now.Sub(started), int64(len(last.Data))
 	switch {

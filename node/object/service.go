@@ -28,7 +28,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -132,14 +131,13 @@ func (s *Service) SetRunner(r Runner) { s.runner = r }
 
 // Active describes an object that is awake or has sockets.
 type Active struct {
-	Cell             uint16
-	Namespace        string
-	ID               [32]byte
-	Name             string
-	Awake            bool
-	Sockets, Calls   int
-	MemoryBytes      int64
-	Since, LastEvent time.Time // Since is when it last woke or went to sleep
+	Cell           uint16
+	Namespace      string
+	ID             [32]byte
+	Name           string
+	Awake          bool
+	Sockets, Calls int
+	MemoryBytes    int64
 }
 
 // Active returns the objects of a function that are awake or have sockets, in the cells that this node leads.

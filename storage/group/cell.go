@@ -15,10 +15,8 @@ type Cell struct {
 	Key
 	Anchor       perigee.NodeID // the node that should lead; for cell 0, its primary
 	Leader       perigee.NodeID // the leader is "" while the cell awaits a restore
-	Standby      perigee.NodeID
 	Jurisdiction objectid.Jurisdiction
-	Directory    bool   // the cell records where the named objects of its jurisdiction are
-	Group        uint64 // the ID of the Raft group, which changes with every promotion or restore
+	Directory    bool // the cell records where the named objects of its jurisdiction are
 }
 
 // Cells returns the cells of a function that may have objects, beginning with cell 0. It returns nil if the function has no state.
@@ -40,7 +38,7 @@ func Cells(v *perigee.View, function string) []Cell {
 func FindCell(v *perigee.View, key Key) (Cell, bool) {
 	c := Cell{Key: key, Jurisdiction: key.Jurisdiction()}
 	if h := key.LatestPrimary(v); h != nil {
-		c.Leader, c.Standby, c.Group = h.Node, h.Standby, IDOf(h)
+		c.Leader = h.Node
 	}
 	if key.Cell == 0 {
 		c.Anchor, c.Directory = c.Leader, true

@@ -41,9 +41,6 @@ func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
 	return s.CellReplica(v, KeyNamed(function))
 }
 
-// Primary is CellPrimary for cell 0.
-func (s *Service) Primary(function string) perigee.NodeID { return s.CellPrimary(Main(function)) }
-
 // Leads is LeadsCell for cell 0.
 func (s *Service) Leads(function string) bool { return s.LeadsCell(Main(function)) }
 
