@@ -84,3 +84,14 @@ func AdvanceBytes(n *Node) int64 { return n.replicator.AdvanceBytes() }
 func FetchFromPeer(ctx context.Context, n *Node, id perigee.NodeID, path string) ([]byte, error) {
 	return peercall.Fetch(ctx, n.meshLink.Control(id), path)
 }
+
+// DNSAddr returns the address of the DNS server, or "" if it is disabled.
+func (n *Node) DNSAddr() string {
+	if n.dns == nil {
+		return ""
+	}
+	return n.dns.Addr()
+}
+
+// Handler returns the gateway handler that the HTTPS listener serves.
+func (n *Node) Handler() http.Handler { return n.proxy }

@@ -49,14 +49,6 @@ func (n *Node) initGeoRouting() (err error) {
 	return nil
 }
 
-// DNSAddr returns the address of the DNS server, or "" if it is disabled.
-func (n *Node) DNSAddr() string {
-	if n.dns == nil {
-		return ""
-	}
-	return n.dns.Addr()
-}
-
 // describeIngress adds this node's public addresses and DNS settings to its initial status.
 func (n *Node) describeIngress(r *perigee.Row) (err error) {
 	https, _ := netip.ParseAddrPort(r.HTTPS) // invalid on a node that is only a name server

@@ -101,7 +101,7 @@ func (c *policyChecker) checkWarmReplicaCounts() {
 }
 
 // checkSatisfiable checks that the hard rules allow at least one region overall, and one in each location named by
-// pin, warm and prefer. Node and label entries depend on the actual nodes and are left to PlanFunction.
+// pin, warm and prefer. Node and label entries depend on the actual nodes and are left to Planner.Plan.
 func (c *policyChecker) checkSatisfiable() {
 	for _, s := range c.policy.Pin {
 		t, _ := perigee.ParseTerm(s)
@@ -285,7 +285,7 @@ func (c *policyChecker) checkMaxReplicas() {
 
 // minReplicas returns a lower bound on the replicas that warm, pin and callers require; each caller rule needs one.
 // Disjoint locations add up. For nested locations, the larger requirement counts. Of partially overlapping locations
-// only one is counted, and PlanFunction detects any remaining shortfall.
+// only one is counted, and Planner.Plan detects any remaining shortfall.
 func (c *policyChecker) minReplicas() int {
 	need := map[string]int{}
 	maps.Copy(need, c.policy.Warm)

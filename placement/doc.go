@@ -1,4 +1,4 @@
-// Package placement decides where functions run. PlanFunction chooses the nodes that keep a replica of a function (its
+// Package placement decides where functions run. A Planner chooses the nodes that keep a replica of a function (its
 // "holders"), Route chooses the node that serves a request, Allowed evaluates a policy's hard rules, and Check finds
 // contradictions in a policy before it is deployed. See docs/deploy/placement.md for the user documentation.
 //

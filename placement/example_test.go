@@ -52,10 +52,10 @@ func ExampleCheck() {
 	// pin: "wdc" lies outside residency = ["eu"]: remove the entry or widen the residency
 }
 
-func ExamplePlanFunction() {
+func ExamplePlanner_Plan() {
 	fn := hello(perigee.Policy{Forbid: []string{"na"}, Warm: map[string]int{"fra": 2}})
 	v := view()
-	plan := placement.PlanFunction(fn, v.Observed.Nodes, v.Desired.Regions)
+	plan := placement.NewPlanner(v).Plan(fn)
 	fmt.Println("holders:", plan.Replicas)
 	for _, verdict := range plan.Verdicts {
 		fmt.Printf("%s (%s): %s\n", verdict.Node, verdict.Reason, verdict.Text())

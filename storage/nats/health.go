@@ -48,10 +48,6 @@ func (h *bucketHealth) markFaulty(reason string) {
 	h.cancelHealthy(fmt.Errorf("%w: %s", ErrFault, reason))
 }
 
-// Damaged returns when this process last detected that the bucket may have lost entries, in Unix nanoseconds. It
-// returns 0 if that never happened.
-func (b *Bucket) Damaged() int64 { return b.health.lastDataLossNanos.Load() }
-
 // faultyBuckets returns the buckets that reject writes.
 func (e *Engine) faultyBuckets() []*Bucket {
 	return slices.DeleteFunc(e.Buckets(), func(b *Bucket) bool { return b.health.context().Err() == nil })

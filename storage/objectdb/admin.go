@@ -192,12 +192,7 @@ func (s *Service) ListIn(ctx context.Context, key group.Key, namespace, after st
 	}
 }
 
-// Inspect describes an object.
-func (s *Service) Inspect(ctx context.Context, ref Ref) (Details, error) {
-	return decode[Details](s.sendToOwner(ctx, ref, "inspect", command{}))
-}
-
-// InspectIn is Inspect for a caller that knows the object's cell.
+// InspectIn describes an object in the given cell.
 func (s *Service) InspectIn(ctx context.Context, key group.Key, ref Ref) (Details, error) {
 	return decode[Details](s.send(ctx, key, "inspect", command{Namespace: ref.Namespace, ID: ref.ID}))
 }

@@ -26,16 +26,8 @@ const (
 
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
-// ClaimsOf extracts the cluster and claims from a node certificate. It requires exactly one subject alternative name, a
+// claimsOf extracts the cluster and claims from a node certificate. It requires exactly one subject alternative name, a
 // URI in the canonical form described in the package comment. It does not verify the issuer; use VerifyNode for that.
-func ClaimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, error) {
-	cluster, claims, err := claimsOf(cert)
-	if err != nil {
-		return "", perigee.NodeClaims{}, fmt.Errorf("read claims of certificate: %w", err)
-	}
-	return cluster, claims, nil
-}
-
 func claimsOf(cert *x509.Certificate) (perigee.ClusterID, perigee.NodeClaims, error) {
 	var none perigee.NodeClaims
 	switch {

@@ -137,14 +137,14 @@ func TestNodeCertificateWithUnexpectedAltNamesIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			chain := l.forge(tc.tmpl, must(NewKey())(t).Public())
 			cert := must(x509.ParseCertificate(chain[0]))(t)
-			_, _, err := ClaimsOf(cert)
+			_, _, err := claimsOf(cert)
 			wantError(t, err, "read claims of certificate", tc.want)
 			_, _, err = VerifyNode(l.root.Cert(), l.cluster, chain, l.now)
 			wantError(t, err, "verify node certificate", tc.want)
 		})
 	}
 	chain := l.forge(rawSAN(uriName(good)), must(NewKey())(t).Public())
-	if cluster, claims, err := ClaimsOf(must(x509.ParseCertificate(chain[0]))(t)); err != nil || cluster != l.cluster || claims.ID != "n1" {
+	if cluster, claims, err := claimsOf(must(x509.ParseCertificate(chain[0]))(t)); err != nil || cluster != l.cluster || claims.ID != "n1" {
 		t.Errorf("the good form, made by hand: %s %+v, %v", cluster, claims, err)
 	}
 }
@@ -190,7 +190,7 @@ func FuzzClaimsOf(f *testing.F) {
 		if err != nil {
 			return
 		}
-		cluster, claims, err := ClaimsOf(cert)
+		cluster, claims, err := claimsOf(cert)
 		if err != nil {
 			return
 		}

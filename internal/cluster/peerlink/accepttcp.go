@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -280,15 +279,6 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 func (l *Link) closeUnauthorizedTunnels() {
 	for _, t := range l.openTunnels() {
 		if t.betweenNodes() && l.cfg.Allow(t.claims) != nil {
-			t.close()
-		}
-	}
-}
-
-// disconnectTunnels closes the tunnels of a node.
-func (l *Link) disconnectTunnels(id perigee.NodeID) {
-	for _, t := range l.openTunnels() {
-		if t.betweenNodes() && t.claims.ID == id {
 			t.close()
 		}
 	}
