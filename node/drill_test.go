@@ -160,7 +160,7 @@ func TestDrillWithTheSettingsOfProductionCannotReachIt(t *testing.T) {
 	s.check(err)
 	member.WantErr(t, "a write", bucket.Create(ctx, "key", nil), "does not write to S3")
 	member.WantErr(t, "a deletion", bucket.Delete(ctx, "key"), "does not write to S3")
-	_, err = drill.person().EnableBackup(ctx, "vault", time.Hour)
+	_, err = drill.person().ConfigureBackup(ctx, "vault", admin.BackupOptions{Retention: time.Hour})
 	member.WantErr(t, "a backup", err, "recovery drill")
 	_, err = join.Follow(ctx, []string{drill.advertisedAddr.String()}, s.membership.GenesisRecord)
 	member.WantErr(t, "a context of production", err, "recovery drill")

@@ -125,13 +125,8 @@ func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) 
 	return c.get[BackupStatus](ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()))
 }
 
-// EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
-// to a shorter retention period, nothing expires for a day.
-func (p *UserClient) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
-	return p.ConfigureBackup(ctx, service, BackupOptions{Retention: retention})
-}
-
-// ConfigureBackup is EnableBackup with all settings.
+// ConfigureBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a
+// change to a shorter retention period, nothing expires for a day.
 func (p *UserClient) ConfigureBackup(ctx context.Context, service string, o BackupOptions) (Ack, error) {
 	if o.Interval < 0 || o.Interval > record.MaxBackupInterval || o.Interval%time.Second != 0 {
 		return Ack{}, fmt.Errorf("invalid interval %v: use whole seconds from 1s to 1m", o.Interval)

@@ -43,16 +43,6 @@ type BudgetState struct {
 	Spent  float64        `json:"spent"` // total of all nodes; may be a few seconds old
 }
 
-// Seen reports whether f returns true for any function that the budget applies to.
-func (s *BudgetState) Seen(functions map[string]*perigee.Function, f func(*perigee.Function) bool) bool {
-	for _, fn := range functions {
-		if (s.Budget == "function "+fn.Name || s.Budget == "account "+fn.Live.Manifest.Account) && f(fn) {
-			return true
-		}
-	}
-	return false
-}
-
 // Budgets returns the spending of each budget.
 func (c *Client) Budgets(ctx context.Context) ([]BudgetState, error) {
 	return c.get[[]BudgetState](ctx, "/v1/budgets")

@@ -53,19 +53,15 @@ func sizeOf(dump io.Reader) string {
 	return "0"
 }
 
-// ReplacedState names the set-aside copy with which ReinstateState undoes ReplaceState.
+// ReplacedState names the set-aside copy with which ReinstateState undoes ReplaceStateFor.
 type ReplacedState struct {
 	Node perigee.NodeID `json:"node"`
 	Copy string         `json:"copy,omitempty"` // the copy's ID; "" if the node had no state of the function
 }
 
-// ReplaceState is like RestoreState, but also replaces state that is in use. The node must then be its primary.
-func (c *Client) ReplaceState(ctx context.Context, function string, dump io.Reader) (ReplacedState, error) {
-	return c.post[ReplacedState](ctx, "/v1/state-replace/"+url.PathEscape(function)+"?size="+sizeOf(dump), dump)
-}
-
-// ReplaceStateFor is like ReplaceState, but the data is unavailable until its cells have arrived and a revision is live. The
-// revision "any" waits only for the cells.
+// ReplaceStateFor is like RestoreState, but also replaces state that is in use. The node must then be its primary. Unless
+// revision is "", the data is unavailable until its cells have arrived and that revision is live. The revision "any" waits
+// only for the cells.
 func (c *Client) ReplaceStateFor(ctx context.Context, function string, revision perigee.RevisionID, dump io.Reader) (ReplacedState, error) {
 	query := url.Values{"revision": {string(revision)}, "size": {sizeOf(dump)}}
 	return c.post[ReplacedState](ctx, "/v1/state-replace/"+url.PathEscape(function)+"?"+query.Encode(), dump)

@@ -231,12 +231,6 @@ func (c *Client) DropStore(ctx context.Context, function, kind, name string) err
 	return c.change(ctx, "/v1/state-drop/"+url.PathEscape(function)+"?"+query.Encode(), nil)
 }
 
-// PromoteState is FailOverState without the result.
-func (c *Client) PromoteState(ctx context.Context, function string, at perigee.NodeID, force bool) error {
-	_, err := c.FailOverState(ctx, function, at, force)
-	return err
-}
-
 // FailOverState makes the copy on node at the primary of a function's state. If at is "", it chooses the most recent copy
 // on a running node. force allows this while the primary is still up, and for a damaged copy.
 func (c *Client) FailOverState(ctx context.Context, function string, at perigee.NodeID, force bool) (Promotion, error) {

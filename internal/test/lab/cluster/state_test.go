@@ -83,7 +83,9 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 
 	s.lab.Partition(machines(s.members("fra")), machines(s.members("ams", "wdc"))) // otherwise Washington would relay
 	s.put(ams, "there", value)
-	s.must(fra.Client.PromoteState(t.Context(), "shop", "", true))
+	if _, err := fra.Client.FailOverState(t.Context(), "shop", "", true); err != nil {
+		t.Fatal(err)
+	}
 	s.put(fra, "here", value)
 	s.lab.Heal()
 	s.settle(time.Minute, s.Members()...)

@@ -53,7 +53,7 @@ func TestRestoreAsksForRoomBeforeItStarts(t *testing.T) {
 
 	// The node responds while the client is still writing.
 	dump := hugeDump{strings.NewReader(strings.Repeat("x", 8<<20))}
-	_, err := w.operator.ReplaceState(w.ctx, "shop", dump)
+	_, err := w.operator.ReplaceStateFor(w.ctx, "shop", "", dump)
 	w.contains(fmt.Sprint(err), fmt.Sprintf("MiB, but the disk of %s has room for", w.nodes.Members()[0].ID()))
 	w.expect(live, "new")
 }
