@@ -6,7 +6,7 @@ import (
 )
 
 func TestDomainCheckReachesOnlyThePublicGatewayPortsOfTheCluster(t *testing.T) {
-	e := &Egress{guard: Guard{IsClusterEndpoint: func(netip.AddrPort) bool { return true }}}
+	e := &Egress{cfg: Config{Guard: Guard{IsClusterEndpoint: func(netip.AddrPort) bool { return true }}}}
 	for address, want := range map[string]bool{
 		"[2600::7]:443":  true,
 		"[2600::7]:80":   true,
@@ -18,7 +18,7 @@ func TestDomainCheckReachesOnlyThePublicGatewayPortsOfTheCluster(t *testing.T) {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
-	if e.guard.Check(netip.MustParseAddrPort("[2600::7]:443")) == nil {
+	if e.cfg.Guard.Check(netip.MustParseAddrPort("[2600::7]:443")) == nil {
 		t.Error("functions may reach the gateway too")
 	}
 }

@@ -45,7 +45,7 @@ func TestOnlyCallsToFunctionsKeepTheSteeringHeaders(t *testing.T) {
 		_, _ = io.WriteString(w, r.Header.Get("Perigee-Force-Region")+r.Header.Get("Perigee-Prefer-Region")+r.Header.Get("Perigee-Trigger"))
 	}
 	e, o := loopback(t, serve(t, http.HandlerFunc(echo)), Limits{})
-	e.functions = functions{"probe": echo}
+	e.cfg.Functions = functions{"probe": echo}
 	tr := newTransport(t, e, o, "fn:probe")
 
 	for url, want := range map[string]string{o: "", "http://probe.internal/": "wdcsyd"} {

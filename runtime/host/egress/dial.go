@@ -46,7 +46,7 @@ func (t *Transport) DialOrigin(ctx context.Context, o origin.Origin) (conn net.C
 	case o.Scheme != origin.TCP:
 		conn, err = t.dialHTTP(ctx, "tcp", o.Addr())
 	case origin.Named(t.outboundRules, o):
-		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
+		conn, err = t.dial(ctx, &t.egress.cfg.Guard, "tcp", o.Addr())
 	default:
 		conn, err = t.dial(ctx, &t.egress.publicGuard, "tcp", o.Addr())
 	}
@@ -54,8 +54,8 @@ func (t *Transport) DialOrigin(ctx context.Context, o origin.Origin) (conn net.C
 		return nil, t.recordFailure(err)
 	}
 	handshake.End(1)
-	t.egress.metrics.requests.WithLabelValues("ok").Inc()
-	return &meteredConn{conn, t.egress.metrics, roundtrip.NewStream(ctx, destinationOf(o))}, nil
+	t.egress.cfg.Metrics.requests.WithLabelValues("ok").Inc()
+	return &meteredConn{conn, t.egress.cfg.Metrics, roundtrip.NewStream(ctx, destinationOf(o))}, nil
 }
 
 // meteredConn records received bytes in the metrics, and round trips in the request's trace.
@@ -105,7 +105,7 @@ func (t *Transport) dialHTTP(ctx context.Context, network, address string) (net.
 	for _, rule := range t.outboundRules {
 		o.Scheme = rule.Scheme
 		if err == nil && !rule.IsAnyHost() && rule.Scheme != origin.TCP && rule.Allows(o) {
-			guard = &t.egress.guard
+			guard = &t.egress.cfg.Guard
 		}
 	}
 	return t.dial(ctx, guard, network, address)
@@ -113,7 +113,7 @@ func (t *Transport) dialHTTP(ctx context.Context, network, address string) (net.
 
 // dial connects to a host. The Guard checks each resolved address immediately before the socket connects.
 func (t *Transport) dial(ctx context.Context, guard *Guard, network, address string) (conn net.Conn, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.limits.DialTimeout, errDialTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, t.egress.cfg.Limits.DialTimeout, errDialTimeout)
 	defer cancel()
 	done := watchHandshake(ctx, address)
 	defer func() { done(err) }()
@@ -135,13 +135,13 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 		return nil, err
 	}
 	roundtrip.From(ctx).Connected(roundtrip.Host(address), handshake)
-	t.egress.metrics.openConns.Inc()
+	t.egress.cfg.Metrics.openConns.Inc()
 	return &slotReleasingConn{
 		Conn:      conn,
 		handshake: handshake,
 		onClose: sync.OnceFunc(func() {
 			t.egress.connSlots.release(t)
-			t.egress.metrics.openConns.Dec()
+			t.egress.cfg.Metrics.openConns.Dec()
 		}),
 	}, nil
 }
@@ -163,13 +163,13 @@ func deniedInDrill(host string) error {
 
 // resolveHost resolves a host name or IP literal. Every connection and probe begins with it.
 func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
-	if e.drill {
+	if e.cfg.Drill {
 		return nil, deniedInDrill(host)
 	}
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
 	}
-	addrs, err := e.resolver.LookupNetIP(ctx, "ip", host)
+	addrs, err := e.cfg.Resolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return nil, fmt.Errorf("look up %s: %w", truncateForMessage(host), err)
 	}
@@ -217,8 +217,7 @@ func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip
 		if err == nil {
 			return conn, time.Since(began), nil
 		}
-		var deniedErr *DeniedError
-		if errors.As(err, &deniedErr) {
+		if _, ok := errors.AsType[*DeniedError](err); ok {
 			denied = err
 		} else {
 			failed = err

@@ -90,14 +90,8 @@ type Config struct {
 
 // Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
 type Egress struct {
-	guard        Guard
-	publicGuard  Guard // guard without its exceptions, for hosts that a function does not list by name
-	functions    Functions
-	resolver     Resolver
-	limits       Limits
-	drill        bool
-	log          *slog.Logger
-	metrics      *Metrics
+	cfg          Config // with its defaults filled in
+	publicGuard  Guard  // guard without its exceptions, for hosts that a function does not list by name
 	requestSlots *slots
 	connSlots    *slots
 	createdAt    time.Time
@@ -109,26 +103,23 @@ func New(c Config) (*Egress, error) {
 	if l.MaxNodeRequests < 0 || l.MaxNodeConns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.MaxHeaderBytes < 0 || l.MaxResponseBytes < 0 {
 		return nil, errors.New("egress: a limit is negative: use 0 for its default")
 	}
-	e := &Egress{
-		guard:     c.Guard,
-		functions: c.Functions,
-		resolver:  c.Resolver,
-		limits:    l.withDefaults(),
-		log:       cmp.Or(c.Logger, slog.Default()),
-		metrics:   c.Metrics,
-		createdAt: time.Now(),
-		drill:     c.Drill,
+
+	c.Limits = l.withDefaults()
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.Resolver == nil {
+		c.Resolver = net.DefaultResolver
 	}
-	e.publicGuard = Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true}
-	if e.resolver == nil {
-		e.resolver = net.DefaultResolver
+	if c.Metrics == nil {
+		c.Metrics = NewMetrics(nil)
 	}
-	if e.metrics == nil {
-		e.metrics = NewMetrics(nil)
-	}
-	e.requestSlots = newSlots(e.limits.MaxNodeRequests)
-	e.connSlots = newSlots(e.limits.MaxNodeConns)
-	return e, nil
+
+	return &Egress{
+		cfg:          c,
+		publicGuard:  Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true},
+		requestSlots: newSlots(c.Limits.MaxNodeRequests),
+		connSlots:    newSlots(c.Limits.MaxNodeConns),
+		createdAt:    time.Now(),
+	}, nil
 }
 
 // parseRules parses a manifest's outbound list, which was already validated at signing time.
@@ -147,7 +138,7 @@ func parseRules(list []string) ([]origin.Rule, error) {
 // CheckAddress applies the guard to a connection that the node makes to check a customer's domain. That may lead to any
 // address of a gateway, so the cluster's own ports 80 and 443 count as anybody's.
 func (e *Egress) CheckAddress(a netip.AddrPort) error {
-	guard := e.guard
+	guard := e.cfg.Guard
 	if a.Port() == 80 || a.Port() == 443 {
 		guard.IsClusterEndpoint = nil
 	}

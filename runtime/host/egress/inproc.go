@@ -30,7 +30,7 @@ import (
 func (e *Egress) serveFunction(caller string, environment *perigee.Environment, name string, w http.ResponseWriter, r *http.Request) {
 	depth := perigee.DepthFrom(r.Context())
 	switch {
-	case e.functions == nil:
+	case e.cfg.Functions == nil:
 		http.Error(w, fmt.Sprintf("Function %q can't be reached from here.", name), http.StatusNotFound)
 	case depth >= perigee.MaxDepth:
 		http.Error(w, fmt.Sprintf("Function %q was not called: the call chain is already %d functions deep, which indicates a loop. Make one of the functions respond without calling another.", name, depth), http.StatusLoopDetected)
@@ -40,7 +40,7 @@ func (e *Egress) serveFunction(caller string, environment *perigee.Environment, 
 		ctx = manifest.WithCallerEnvironment(ctx, environment)
 		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
 		tracing.From(ctx).AddTo(r.Header)
-		e.functions.ServeFunction(name, w, r)
+		e.cfg.Functions.ServeFunction(name, w, r)
 	}
 }
 
@@ -110,7 +110,7 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 		if p := recover(); p != nil {
 			err = errResponseAborted
 			if p != http.ErrAbortHandler {
-				t.egress.log.Error("panic while one function was calling another", "function", name, "err", p, slog.String("stack", string(debug.Stack())))
+				t.egress.cfg.Logger.Error("panic while one function was calling another", "function", name, "err", p, slog.String("stack", string(debug.Stack())))
 			}
 		}
 	}()

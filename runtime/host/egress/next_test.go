@@ -339,7 +339,7 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 	defer close(release)
 	slow := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-release }))
 	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, MaxNodeRequests: 1})
-	e.resolver.(*names).sets["gone.test"] = nil
+	e.cfg.Resolver.(*names).sets["gone.test"] = nil
 	for _, tt := range []struct {
 		next   string
 		status int

@@ -11,7 +11,7 @@ const patientHeaderTimeout = 15 * time.Minute
 // AllowWait raises Limits.HeaderTimeout to the time for which the function may keep its clients waiting, where 0 means
 // that there is no limit. Call it before the first request.
 func (t *Transport) AllowWait(timeout time.Duration) {
-	limit := max(t.egress.limits.HeaderTimeout, cmp.Or(timeout, patientHeaderTimeout))
+	limit := max(t.egress.cfg.Limits.HeaderTimeout, cmp.Or(timeout, patientHeaderTimeout))
 	t.http.ResponseHeaderTimeout, t.cleartextHTTP2.ResponseHeaderTimeout = limit, limit
 }
 

@@ -21,7 +21,7 @@ func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration
 	if err != nil {
 		return 0, err
 	}
-	conn, latency, err := e.guard.dialAddresses(ctx, "tcp", addrs, port, true)
+	conn, latency, err := e.cfg.Guard.dialAddresses(ctx, "tcp", addrs, port, true)
 	if err != nil {
 		return 0, err
 	}

@@ -28,17 +28,17 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 		service = srvPrefixPattern.FindString(name)
 	}
 	host, ports := t.allowedPortsForHost(name[len(service):])
-	guard := &t.egress.guard
+	guard := &t.egress.cfg.Guard
 	if len(ports) == 0 && host != "" && recordType == "IP" && slices.ContainsFunc(t.outboundRules, origin.Rule.IsAnyHost) {
 		guard, ports = &t.egress.publicGuard, []uint16{443}
 	}
 	if len(ports) == 0 {
 		return nil, t.recordFailure(t.deniedError(truncateForMessage(name), "not-listed", "only hosts that are listed under outbound in perigee.toml can be looked up"))
 	}
-	ctx, cancel := context.WithTimeout(ctx, t.egress.limits.DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, t.egress.cfg.Limits.DialTimeout)
 	defer cancel()
-	switch resolver, ok := t.egress.resolver.(recordResolver); {
-	case t.egress.drill:
+	switch resolver, ok := t.egress.cfg.Resolver.(recordResolver); {
+	case t.egress.cfg.Drill:
 		return nil, t.recordFailure(deniedInDrill(host))
 	case recordType == "IP":
 		return t.reachableAddresses(ctx, guard, host, ports)

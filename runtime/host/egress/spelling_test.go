@@ -167,7 +167,7 @@ func TestAllowedPrivateAddressIsReachable(t *testing.T) {
 	_, port, _ := net.SplitHostPort(good)
 	e := newEgress(t, Config{Resolver: one("a.test", "127.0.0.1"), Guard: Guard{Allow: networks(t, "127.0.0.0/8")}})
 	tr := newTransport(t, e, "http://a.test:"+port, "http://127.0.0.1:"+port, "http://*.b.test:"+port)
-	e.resolver.(*names).sets["c.b.test"] = [][]netip.Addr{addrs("::ffff:127.0.0.1")}
+	e.cfg.Resolver.(*names).sets["c.b.test"] = [][]netip.Addr{addrs("::ffff:127.0.0.1")}
 	for range 100 {
 		for _, host := range []string{"a.test", "A.test.", "127.0.0.1", "１２７.0.0.1", "c.b.test"} {
 			resp, err := get(t, tr, "http://"+host+":"+port+"/")

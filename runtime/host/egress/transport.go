@@ -72,13 +72,13 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		DialContext:            t.dialHTTP,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
-		TLSHandshakeTimeout:    e.limits.TLSTimeout,
+		TLSHandshakeTimeout:    e.cfg.Limits.TLSTimeout,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    maxIdleConnsPerHost,
 		IdleConnTimeout:        idleConnTimeout,
-		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
+		ResponseHeaderTimeout:  e.cfg.Limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
-		MaxResponseHeaderBytes: e.limits.MaxHeaderBytes,
+		MaxResponseHeaderBytes: e.cfg.Limits.MaxHeaderBytes,
 	})
 	t.cleartextHTTP2 = NewPool(t.http.Clone())
 	t.cleartextHTTP2.Protocols = new(http.Protocols)
@@ -148,7 +148,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
 		if up != nil {
-			if err = up.acceptHandshake(resp, key, release, t.egress.metrics); err == nil {
+			if err = up.acceptHandshake(resp, key, release, t.egress.cfg.Metrics); err == nil {
 				release = func() {} // the upgraded connection now owns the slot
 			}
 		} else {
@@ -162,7 +162,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		return nil, t.recordFailure(err)
 	}
 	resp.Body = timedBody{resp.Body, span}
-	t.egress.metrics.requests.WithLabelValues("ok").Inc()
+	t.egress.cfg.Metrics.requests.WithLabelValues("ok").Inc()
 	// A function that passes the response on must not let the origin reroute its request. The gateway has already removed the
 	// header from the response of another function, whose goroutine may still read the map.
 	if o.Scheme != origin.Function {
@@ -172,8 +172,8 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	resp.Request = r
 	resp.Body = &limitedResponseBody{
 		ReadCloser:     resp.Body,
-		remainingBytes: t.egress.limits.MaxResponseBytes,
-		metrics:        t.egress.metrics,
+		remainingBytes: t.egress.cfg.Limits.MaxResponseBytes,
+		metrics:        t.egress.cfg.Metrics,
 		release:        release,
 	}
 	return resp, nil
@@ -210,14 +210,14 @@ func (t *Transport) deniedError(target, rule, hint string) error {
 
 // recordFailure counts a failed request. It logs denied requests at most once every ten seconds.
 func (t *Transport) recordFailure(err error) error {
-	t.egress.metrics.requests.WithLabelValues(outcomeLabel(err)).Inc()
+	t.egress.cfg.Metrics.requests.WithLabelValues(outcomeLabel(err)).Inc()
 	var denied *DeniedError
 	if !errors.As(err, &denied) {
 		return err
 	}
 	now, last := time.Now().Unix(), t.lastDenialLogUnix.Load()
 	if now-last >= 10 && t.lastDenialLogUnix.CompareAndSwap(last, now) {
-		t.egress.log.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
+		t.egress.cfg.Logger.Warn("outbound request denied", "function", t.function, "rule", denied.Rule, "target", denied.Target)
 	}
 	return denied // omit the net.OpError that the dialer wrapped around it
 }
@@ -228,10 +228,10 @@ func (t *Transport) acquireRequestSlot() (release func(), err error) {
 	if !slots.take(t) {
 		return nil, &LimitError{fmt.Sprintf("the function has %d concurrent outbound requests, which is its share of this node's %d", slots.refuse(t), slots.total)}
 	}
-	t.egress.metrics.inFlight.Inc()
+	t.egress.cfg.Metrics.inFlight.Inc()
 	return sync.OnceFunc(func() {
 		slots.release(t)
-		t.egress.metrics.inFlight.Dec()
+		t.egress.cfg.Metrics.inFlight.Dec()
 	}), nil
 }
 

@@ -67,7 +67,7 @@ func TestProxyEnvironmentIsIgnored(t *testing.T) {
 		t.Setenv(name, "http://127.0.0.1:"+v.port)
 	}
 	e, o := loopback(t, serve(t, http.NotFoundHandler()), Limits{})
-	e.guard.Allow = networks(t, "127.0.0.0/8")
+	e.cfg.Guard.Allow = networks(t, "127.0.0.0/8")
 	if resp, err := get(t, newTransport(t, e, o), o); err != nil || resp.StatusCode != 404 {
 		t.Errorf("%v %v", resp, err)
 	}
@@ -320,7 +320,7 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 	})
 	t.Run("connections", func(t *testing.T) {
 		e, o := loopback(t, addr, Limits{MaxNodeConns: 1, DialTimeout: 500 * time.Millisecond})
-		e.resolver.(*names).sets["b.test"] = e.resolver.(*names).sets["a.test"]
+		e.cfg.Resolver.(*names).sets["b.test"] = e.cfg.Resolver.(*names).sets["a.test"]
 		other := strings.Replace(o, "a.test", "b.test", 1)
 		tr := newTransport(t, e, o, other)
 		resp, err := get(t, tr, o+"/large")
@@ -359,7 +359,7 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 			t.Errorf("no head: %v", err)
 		}
 		tr.Close()
-		e.resolver.(*names).block = true
+		e.cfg.Resolver.(*names).block = true
 		if _, err := get(t, tr, o); !isTimeout(err) {
 			t.Errorf("no address: %v", err)
 		}
