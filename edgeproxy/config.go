@@ -303,12 +303,8 @@ func (cfg *Config) applyDefaults() error {
 		return fmt.Errorf("edgeproxy: invalid receipt level %q: expected %q, %q or %q", cfg.Receipt, ReceiptFull, ReceiptRegion, ReceiptOff)
 	}
 
-	if cfg.StallTimeout == 0 {
-		cfg.StallTimeout = defaultStallTimeout
-	}
-	if cfg.IdleTimeout == 0 {
-		cfg.IdleTimeout = defaultIdleTimeout
-	}
+	cfg.StallTimeout = cmp.Or(cfg.StallTimeout, defaultStallTimeout)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, defaultIdleTimeout)
 	cfg.CacheSize = cmp.Or(cfg.CacheSize, defaultCacheBytes)
 	cfg.MinBodyRate = cmp.Or(cfg.MinBodyRate, defaultMinBodyRate)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)

@@ -339,8 +339,7 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) (er
 	defer recoverAbort(ctx, &err)
 	result, err := v.proxy.cfg.Local.Invoke(timeline.With(ctx, v.timing.local), v.fn, rev, &v.response, out)
 	v.endChildSpan(span, c.Node, err)
-	var hop *perigee.HopError
-	if errors.As(err, &hop) {
+	if _, ok := errors.AsType[*perigee.HopError](err); ok {
 		v.resetReceipt()
 	} else {
 		v.recordResult(result)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -435,9 +436,7 @@ func (a *hopResponseWriter) addResultHeaders(h http.Header) {
 	if a.result.Exception != "" {
 		h[headerHopException] = []string{url.PathEscape(a.result.Exception)}
 	}
-	for name, values := range a.extraHeaders {
-		h[name] = values
-	}
+	maps.Copy(h, a.extraHeaders)
 }
 
 // setTrailers filters the function's trailers, and adds the final values of what addResultHeaders has reported.

@@ -12,9 +12,7 @@ var errNoHost = errors.New("the request has no host")
 // canonicalHost converts a Host header or SNI name to the form used in routes: lower case, without a port or trailing
 // dot. It does not validate labels, since an invalid name matches no route.
 func canonicalHost(s string) string {
-	if i := strings.LastIndexByte(s, ':'); i >= 0 && strings.IndexByte(s[i:], ']') < 0 && allDigits(s[i+1:]) {
-		s = s[:i]
-	}
+	s, _ = cutPort(s)
 	s = strings.TrimSuffix(s, ".")
 	for i := range len(s) {
 		if c := s[i]; c >= 'A' && c <= 'Z' {
@@ -22,6 +20,14 @@ func canonicalHost(s string) string {
 		}
 	}
 	return s
+}
+
+// cutPort splits a Host header into its host and its port, which is "" if there is none.
+func cutPort(s string) (host, port string) {
+	if host, port, ok := strings.CutLast(s, ":"); ok && allDigits(port) {
+		return host, port
+	}
+	return s, ""
 }
 
 func allDigits(s string) bool {

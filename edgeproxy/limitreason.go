@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -107,10 +108,5 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 
 // isKnownLimit reports whether this release knows a limit name reported by another node.
 func isKnownLimit(s string) bool {
-	for _, l := range allLimitNames() {
-		if s == l {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(allLimitNames(), s)
 }

@@ -120,8 +120,7 @@ func hopOutcomeLabel(err error) string {
 func (v *requestState) relayPeerResponse(node perigee.NodeID, resp *http.Response, tr *peerRequest) error {
 	defer resp.Body.Close()
 	if err := v.readHopHeader(node, resp.Header); err != nil {
-		var hop *perigee.HopError
-		if errors.As(err, &hop) {
+		if hop, ok := errors.AsType[*perigee.HopError](err); ok {
 			tr.recordRejection(hop, time.Now())
 			v.resetReceipt()
 		} else {
