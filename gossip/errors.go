@@ -52,8 +52,7 @@ func (e *RefusedError) Unwrap() error { return e.Err }
 
 // RuleOf returns the Rule of the RefusedError in err's chain, or "" if there is none.
 func RuleOf(err error) Rule {
-	var r *RefusedError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*RefusedError](err); ok {
 		return r.Rule
 	}
 	return ""

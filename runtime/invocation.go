@@ -481,8 +481,7 @@ func (q *invocation) findCause(ctx context.Context, err error, when string) erro
 	}
 
 	recorded := q.exchange.Err()
-	var guest *GuestError
-	if errors.As(recorded, &guest) {
+	if _, ok := errors.AsType[*GuestError](recorded); ok {
 		return recorded
 	}
 	if cause := context.Cause(ctx); cause != nil && (recorded != nil || errors.Is(err, cause)) {

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -337,11 +339,8 @@ func (t *residents) leased(key string, rev *revision) *resident {
 	return nil
 }
 
-func (t *residents) list() (all []*resident) {
+func (t *residents) list() []*resident {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for s := range t.all {
-		all = append(all, s)
-	}
-	return all
+	return slices.Collect(maps.Keys(t.all))
 }

@@ -6,6 +6,8 @@ import (
 	goruntime "runtime"
 	"sync"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // errStartupStarved means that a guest's startup was aborted although the guest had not used up its time.
@@ -36,10 +38,8 @@ func limitStartup(ctx context.Context, limit time.Duration) (_ context.Context, 
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		for left := limit; left > 0; left = limit - c.used() {
-			select {
-			case <-ctx.Done():
+			if !backoff.Sleep(ctx, max(left, time.Millisecond)) {
 				return
-			case <-time.After(max(left, time.Millisecond)):
 			}
 		}
 		cancel(errDeadline)

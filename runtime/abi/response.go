@@ -2,6 +2,7 @@ package abi
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"strconv"
 )
@@ -260,9 +261,7 @@ func (a *Answer) sendBody(p []byte) error {
 // sendEarlyHints sends the headers so far as Early Hints (RFC 8297).
 func (a *Answer) sendEarlyHints() {
 	out := a.w.Header()
-	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
-		out[name] = values
-	}
+	maps.Copy(out, a.sanitizeHeaders(a.header.header, isForbiddenHeader))
 	a.w.WriteHeader(http.StatusEarlyHints)
 	clear(out)
 }
@@ -284,9 +283,7 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 
 	// sanitizeHeaders always drops the guest's Content-Length, so the switch below decides which one is sent.
 	out := a.w.Header()
-	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
-		out[name] = values
-	}
+	maps.Copy(out, a.sanitizeHeaders(a.header.header, isForbiddenHeader))
 
 	switch {
 	case a.status == http.StatusNoContent:

@@ -78,8 +78,7 @@ func Decode(file string, b []byte, v any) (*Doc, error) {
 // problemFromError converts an error from the TOML library to a Problem.
 func (d *Doc) problemFromError(err error) Problem {
 	p := Problem{File: d.file, Text: strings.TrimPrefix(err.Error(), "toml: ")}
-	var at *toml.DecodeError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*toml.DecodeError](err); ok {
 		p.Line, p.Column = at.Position()
 		p.Key = strings.Join(at.Key(), ".")
 		p.Text = cmp.Or(describeStrayCharacter(d.text, at), p.Text)

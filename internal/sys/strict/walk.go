@@ -160,19 +160,11 @@ func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *
 // findInOtherTable returns the path of a key with this name in another table, or "".
 func (w *schemaChecker) findInOtherTable(name string) string {
 	for _, key := range Keys(reflect.New(w.root).Interface()) {
-		if _, last, ok := cutLast(key, '.'); ok && last == name {
+		if _, last, ok := strings.CutLast(key, "."); ok && last == name {
 			return key
 		}
 	}
 	return ""
-}
-
-func cutLast(s string, sep byte) (before, after string, ok bool) {
-	i := strings.LastIndexByte(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+1:], true
 }
 
 func joinKeyPath(path, name string) string {

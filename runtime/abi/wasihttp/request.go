@@ -202,8 +202,7 @@ func (f *futureResponse) drop(c *Call) {
 
 // timeoutCauseOr returns the timeout code if the host canceled the request, and err otherwise.
 func (f *futureResponse) timeoutCauseOr(err error) error {
-	var code httpError
-	if errors.As(context.Cause(f.ctx), &code) {
+	if code, ok := errors.AsType[httpError](context.Cause(f.ctx)); ok {
 		return code
 	}
 	return err

@@ -56,8 +56,7 @@ func (l *linker) instantiate(r wasmbin.Reader, args map[string]coreExports) core
 		panicInvalid(r.Pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxCoreInstances, maxCodeBytes>>20)
 	}
 	if _, err := wasmbin.CheckForLinking(r.Data[r.Pos:r.End]); err != nil {
-		var e *wasmbin.Error
-		if errors.As(err, &e) {
+		if e, ok := errors.AsType[*wasmbin.Error](err); ok {
 			panicInvalid(r.Pos+e.Offset, e.Rule, "%s", e.Detail)
 		}
 		panic(err)
