@@ -3,7 +3,6 @@ package admin
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -281,6 +280,8 @@ func (c *Client) Usage(ctx context.Context, function string) (Usage, error) {
 // times larger.
 const MaxLogEvent = 64 << 10
 
+func (e LogEvent) isCaughtUp() bool { return e.CaughtUp }
+
 // LogsQuery selects log lines.
 type LogsQuery struct {
 	Since  time.Time      // zero = all buffered lines
@@ -301,32 +302,8 @@ func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event f
 	if q.Follow {
 		v.Set("follow", "1")
 	}
-	events, err := c.stream(ctx, http.MethodGet, "/v1/functions/"+url.PathEscape(function)+"/logs?"+v.Encode(), nil)
-	if err != nil {
-		return err
-	}
-	defer events.Close()
-
-	caughtUp := false
-	in := bufio.NewScanner(events)
-	in.Buffer(nil, MaxLogEvent)
-	for in.Scan() {
-		if len(in.Bytes()) == 0 {
-			continue // an empty line is a heartbeat
-		}
-		var e LogEvent
-		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
-			return fmt.Errorf("logs through %s: read response: %w", c.name, err)
-		}
-		caughtUp = caughtUp || e.CaughtUp
-		if err := event(e); err != nil {
-			return err
-		}
-	}
-	if err := in.Err(); err != nil || q.Follow || !caughtUp {
-		return fmt.Errorf("logs through %s: the stream ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
-	}
-	return nil
+	path := "/v1/functions/" + url.PathEscape(function) + "/logs?" + v.Encode()
+	return c.readEvents(ctx, eventStream{name: "logs", path: path, maxEvent: MaxLogEvent, follow: q.Follow}, event)
 }
 
 // Backup streams a backup of the cluster. Pass it to ReadBackup to verify that it is complete.

@@ -120,7 +120,23 @@ const MaxTailEvent = 1 << 20
 // Tail calls event for the buffered requests of all nodes, oldest first, and then, with q.Follow, for each request
 // shortly after it finishes. If event returns an error, Tail stops and returns it.
 func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) error) error {
-	events, err := c.stream(ctx, http.MethodGet, "/v1/requests?"+q.Values().Encode(), nil)
+	path := "/v1/requests?" + q.Values().Encode()
+	return c.readEvents(ctx, eventStream{name: "tail", path: path, maxEvent: MaxTailEvent, follow: q.Follow}, event)
+}
+
+func (e TailEvent) isCaughtUp() bool { return e.CaughtUp }
+
+// eventStream is an endpoint that sends one JSON event per line: first the buffered events, and then new ones.
+type eventStream struct {
+	name     string // for errors
+	path     string
+	maxEvent int  // in bytes
+	follow   bool // the node does not end the stream after the buffered events
+}
+
+// readEvents calls event for each event of a stream. It returns an error if the stream ends early.
+func (c *Client) readEvents[E interface{ isCaughtUp() bool }](ctx context.Context, s eventStream, event func(E) error) error {
+	events, err := c.stream(ctx, http.MethodGet, s.path, nil)
 	if err != nil {
 		return err
 	}
@@ -128,22 +144,22 @@ func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) er
 
 	caughtUp := false
 	in := bufio.NewScanner(events)
-	in.Buffer(nil, MaxTailEvent)
+	in.Buffer(nil, s.maxEvent)
 	for in.Scan() {
 		if len(in.Bytes()) == 0 {
 			continue // an empty line is a heartbeat
 		}
-		var e TailEvent
+		var e E
 		if err := json.Unmarshal(in.Bytes(), &e); err != nil {
-			return fmt.Errorf("tail through %s: read response: %w", c.name, cmp.Or(ctx.Err(), in.Err(), err))
+			return fmt.Errorf("%s through %s: read response: %w", s.name, c.name, cmp.Or(ctx.Err(), in.Err(), err))
 		}
-		caughtUp = caughtUp || e.CaughtUp
+		caughtUp = caughtUp || e.isCaughtUp()
 		if err := event(e); err != nil {
 			return err
 		}
 	}
-	if err := in.Err(); err != nil || q.Follow || !caughtUp {
-		return fmt.Errorf("tail through %s: the stream ended: %w", c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
+	if err := in.Err(); err != nil || s.follow || !caughtUp {
+		return fmt.Errorf("%s through %s: the stream ended: %w", s.name, c.name, cmp.Or(ctx.Err(), err, io.ErrUnexpectedEOF))
 	}
 	return nil
 }
