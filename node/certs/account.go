@@ -23,13 +23,13 @@ func (s *Issuer) hasAccount(view *perigee.View) bool {
 
 // account returns the latest shared version of the ACME account.
 func (s *Issuer) account() (*acme.Account, *perigee.WebEntry, error) {
-	view := s.gossip.View()
+	view := s.cfg.Gossip.View()
 	e := view.Desired.Web[s.accountEntryName()]
 	if !s.hasAccount(view) {
 		return nil, nil, errWaitingForIssuer // the responsible issuer will create the account
 	}
 	a := &acme.Account{}
-	if ok, err := decryptEntry(s.identity, e, a); err != nil || ok {
+	if ok, err := decryptEntry(s.cfg.Identity, e, a); err != nil || ok {
 		return a, e, err
 	}
 	return nil, nil, errWaitingForIssuer // another issuer will share the account with this node
@@ -40,7 +40,7 @@ func (s *Issuer) registerAccount(ctx context.Context) error {
 	if s.otherIssuerIsOrdering(ctx, s.acmeDirectoryURL()) {
 		return errWaitingForIssuer
 	}
-	if s.hasAccount(s.gossip.View()) {
+	if s.hasAccount(s.cfg.Gossip.View()) {
 		return nil
 	}
 	if err := s.checkCA(ctx); err != nil {
@@ -63,7 +63,7 @@ func (s *Issuer) accountKeyExposedOrHalfRotated(view *perigee.View) bool {
 	}
 	if s.lastDecryptedAccount == nil || s.lastDecryptedAccount.Version != e.Version || s.lastDecryptedAccount.By != e.By {
 		var a acme.Account
-		ok, err := decryptEntry(s.identity, e, &a)
+		ok, err := decryptEntry(s.cfg.Identity, e, &a)
 		s.lastDecryptedAccount, s.accountKeyRotationPending = e, ok && err == nil && a.Next != nil
 	}
 	if !s.accountKeyRotationPending && !keyKnownToExcludedNode(view, e) {
@@ -83,7 +83,7 @@ func (s *Issuer) rotateAccountKey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	known := keyKnownToExcludedNode(s.gossip.View(), e)
+	known := keyKnownToExcludedNode(s.cfg.Gossip.View(), e)
 	if a.Next == nil && !known {
 		return nil
 	}

@@ -38,7 +38,7 @@ func (s *Issuer) orderWithBuiltinDNS(ctx context.Context, account *acme.Account,
 
 // setChallenge puts a challenge in this node's status. An empty value removes it.
 func (s *Issuer) setChallenge(domain, value string) {
-	s.gossip.SetRow(func(r *perigee.Row) {
+	s.cfg.Gossip.SetRow(func(r *perigee.Row) {
 		challenges := map[string]string{} // Views share the previous map
 		maps.Copy(challenges, r.Challenges)
 		challenges[domain] = value
@@ -55,7 +55,7 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 	defer cancel()
 	for {
 		err := errors.New("none is running: start a node that has dns in its node.toml")
-		view := s.gossip.View()
+		view := s.cfg.Gossip.View()
 		servers := ingress.NameServers(view, domain)
 		if len(servers) == 0 { // the wildcard is an alias for a name in the cluster's domain
 			servers = ingress.NameServers(view, view.Desired.Domain)
@@ -93,5 +93,5 @@ func (s *Issuer) checkNameServer(ctx context.Context, id perigee.NodeID, domain,
 
 // localDNSChallenges returns the TXT values that this node's name server has for a domain.
 func (s *Issuer) localDNSChallenges(_ context.Context, _ perigee.NodeClaims, domain string) ([]string, error) {
-	return ingress.Challenges(s.gossip.View(), domain), nil
+	return ingress.Challenges(s.cfg.Gossip.View(), domain), nil
 }

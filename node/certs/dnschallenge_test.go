@@ -23,12 +23,12 @@ func TestOrderWaitsUntilEveryNameServerHasDNSChallenge(t *testing.T) {
 		t.Errorf("without a name server: %v", err)
 	}
 	other := rest[0].issuer
-	other.gossip.SetRow(func(r *perigee.Row) { r.DNS, r.Zones = ":53", map[string]uint32{"shop.example": 0} })
+	other.cfg.Gossip.SetRow(func(r *perigee.Row) { r.DNS, r.Zones = ":53", map[string]uint32{"shop.example": 0} })
 	member.Wait(t, time.Minute, "the name server is known", func() bool { return s.View().Observed.Nodes[other.self()].DNS != "" })
 	if err := await(100 * time.Millisecond); err == nil || !strings.Contains(err.Error(), string(other.self())) {
 		t.Errorf("before the challenge is published: %v", err)
 	}
-	s.issuer.gossip.SetRow(func(r *perigee.Row) { r.Challenges = map[string]string{"shop.example": "proof"} })
+	s.issuer.cfg.Gossip.SetRow(func(r *perigee.Row) { r.Challenges = map[string]string{"shop.example": "proof"} })
 	if err := await(time.Minute); err != nil {
 		t.Error(err)
 	}

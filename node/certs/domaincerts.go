@@ -70,7 +70,7 @@ func (s *domainIssuer) publishCertificate(ctx context.Context, d *perigee.Domain
 	}
 
 	// The residency decides who gets the key, and a domain that was removed meanwhile has none.
-	view, now := s.gossip.View(), time.Now()
+	view, now := s.cfg.Gossip.View(), time.Now()
 	owner := view.Desired.ServedDomain(d.Host)
 	if owner == nil || owner.Function != d.Function {
 		return nil
@@ -100,7 +100,7 @@ func (s *domainIssuer) sealAndPublish(ctx context.Context, view *perigee.View, d
 	if p.Issued == d.Issued {
 		recipients = append(recipients, stoppedRecipients(view, d, recipients)...)
 	}
-	env, err := identity.Seal(text, recipients, encryptionContext(s.identity, name, uint64(p.Issued)))
+	env, err := identity.Seal(text, recipients, encryptionContext(s.cfg.Identity, name, uint64(p.Issued)))
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (s *domainIssuer) reseal(ctx context.Context, view *perigee.View, d *perige
 	p := d.DomainProgress
 	p.NeedsReplacement = p.NeedsReplacement || keyKnownToExcludedNode(view, d.Certificate)
 
-	held, err := openDomainKey(s.identity, d)
+	held, err := openDomainKey(s.cfg.Identity, d)
 	if errors.Is(err, identity.ErrNotRecipient) {
 		return s.publishProgress(ctx, d, p)
 	}

@@ -41,7 +41,7 @@ type dnsCheck struct {
 
 // step does the next piece of work for a host. The caller holds t.work.
 func (s *domainIssuer) step(ctx context.Context, host string, t *domainTask, mayOrder bool) error {
-	view := s.gossip.View()
+	view := s.cfg.Gossip.View()
 	if !s.isResponsible(view, host) {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (s *domainIssuer) step(ctx context.Context, host string, t *domainTask, may
 	}
 
 	check, err := s.checkAndRecord(ctx, host, t)
-	if owner = s.gossip.View().Desired.ServedDomain(host); err != nil || owner == nil || !check.leadsHere {
+	if owner = s.cfg.Gossip.View().Desired.ServedDomain(host); err != nil || owner == nil || !check.leadsHere {
 		return err
 	}
 	return s.reviewCertificate(ctx, owner)
@@ -69,7 +69,7 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 	}
 	s.update(func() { t.checkedAt, t.lastCheck = time.Now(), check })
 
-	for _, claim := range displacedClaims(s.gossip.View().Desired, host, check) {
+	for _, claim := range displacedClaims(s.cfg.Gossip.View().Desired, host, check) {
 		s.log.Info("a domain's CNAME record has moved it to another function", "host", host, "from", claim.Function, "to", check.selected)
 		if err := s.removeClaim(ctx, claim); err != nil {
 			return check, err
@@ -77,7 +77,7 @@ func (s *domainIssuer) checkAndRecord(ctx context.Context, host string, t *domai
 	}
 
 	// Only the address is known to lead here. A CNAME record also says which function the host's owner means.
-	d := s.gossip.View().Desired
+	d := s.cfg.Gossip.View().Desired
 	claims := slices.Clone(d.Domains.Claims(host))
 	isMeant := func(c *perigee.Domain) bool { return !c.Lost && c.Function == check.selected }
 	if i := slices.IndexFunc(claims, isMeant); i > 0 {
@@ -212,7 +212,7 @@ func (s *domainIssuer) checkDNS(ctx context.Context, host string) dnsCheck {
 		return dnsCheck{hasFailed: true, isOwnFault: s.cannotResolve(ctx)}
 	}
 
-	view := s.gossip.View()
+	view := s.cfg.Gossip.View()
 	gateways := ingress.DomainAddrs(view, func(*perigee.Peer) bool { return true })
 	others := slices.DeleteFunc(slices.Clone(answer.Addrs), func(a netip.Addr) bool { return slices.Contains(gateways, a) })
 	check := dnsCheck{leadsHere: len(answer.Addrs) > 0}
@@ -265,7 +265,7 @@ func (s *domainIssuer) lookUpInTime(ctx context.Context, host string) (freshdns.
 
 // cannotResolve reports whether lookups also fail for a name that no customer controls. The name need not exist.
 func (s *domainIssuer) cannotResolve(ctx context.Context) bool {
-	domain := s.gossip.View().Desired.Domain
+	domain := s.cfg.Gossip.View().Desired.Domain
 	if domain == "" {
 		return false
 	}
@@ -342,7 +342,7 @@ func (s *domainIssuer) dialChecked(ctx context.Context, address string) (net.Con
 }
 
 func (s *domainIssuer) removeClaim(ctx context.Context, claim *perigee.Domain) error {
-	return s.submit(ctx, &record.Domain{Function: claim.Function, Host: claim.Host, Removed: true, Chain: s.identity.Chain()})
+	return s.submit(ctx, &record.Domain{Function: claim.Function, Host: claim.Host, Removed: true, Chain: s.cfg.Identity.Chain()})
 }
 
 // publishProgress records a claim's progress if that has changed, and keeps its certificate.
@@ -366,6 +366,6 @@ func (s *domainIssuer) publishState(ctx context.Context, claim *perigee.Domain, 
 		Progress:     p,
 		Certificates: chain,
 		Sealed:       sealed,
-		Chain:        s.identity.Chain(),
+		Chain:        s.cfg.Identity.Chain(),
 	})
 }

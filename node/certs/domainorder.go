@@ -53,7 +53,7 @@ func (s *domainIssuer) reviewCertificate(ctx context.Context, d *perigee.Domain)
 		p.RetryAt = min(p.RetryAt, time.UnixMicro(p.FailedAt).Add(min(retryDelay(p.Failures), requestedRetryDelay)).UnixMicro())
 	}
 
-	if held, err := openDomainKey(s.identity, d); err == nil && client != nil {
+	if held, err := openDomainKey(s.cfg.Identity, d); err == nil && client != nil {
 		if held.From != client.Config().Directory {
 			p.NeedsReplacement = true
 		} else if leaf, err := x509.ParseCertificate(d.Chain[0]); err == nil {
@@ -80,7 +80,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	}
 
 	p := d.DomainProgress
-	if s.acmeClient.Load() == nil && !ingress.HasACMEAccount(s.gossip.View().Desired) {
+	if s.acmeClient.Load() == nil && !ingress.HasACMEAccount(s.cfg.Gossip.View().Desired) {
 		p.State, p.Reason = perigee.DomainActive, "" // with a certificate from the cluster's own CA
 		return s.publishProgress(ctx, d, p)
 	}
@@ -91,7 +91,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 	}
 
 	// Let's Encrypt exempts renewals from its limits on orders.
-	replaces, isRenewal := replacedLeaf(s.identity, d, s.acmeClient.Load())
+	replaces, isRenewal := replacedLeaf(s.cfg.Identity, d, s.acmeClient.Load())
 	isLimited := !isRenewal && s.followsLimits()
 	if isLimited {
 		if until := s.nextOrderSlot(d); time.Now().Before(until) {
@@ -112,7 +112,7 @@ func (s *domainIssuer) orderIfAllowed(ctx context.Context, d *perigee.Domain, t 
 			return err
 		}
 	}
-	if now := s.gossip.View().Desired.ServedDomain(d.Host); now == nil || now.Function != d.Function || now.State == perigee.DomainWaiting {
+	if now := s.cfg.Gossip.View().Desired.ServedDomain(d.Host); now == nil || now.Function != d.Function || now.State == perigee.DomainWaiting {
 		return nil
 	}
 
@@ -151,7 +151,7 @@ func newDomainOrder(d *perigee.Domain, at time.Time) domainOrder {
 
 // nextOrderSlot returns when Let's Encrypt's limits have room for a domain's first certificate.
 func (s *domainIssuer) nextOrderSlot(d *perigee.Domain) time.Time {
-	view, now := s.gossip.View(), time.Now()
+	view, now := s.cfg.Gossip.View(), time.Now()
 	issuers := max(1, len(availableIssuers(view)))
 
 	s.mu.Lock()
@@ -191,7 +191,7 @@ func (s *domainIssuer) takeOrderSlot(ctx context.Context, d *perigee.Domain) boo
 
 // isReserved reports whether a domain shares its registered domain, and so the CA's weekly limit, with routes.
 func (s *domainIssuer) isReserved(d *perigee.Domain) bool {
-	_, isReserved := domains.Reserved(s.gossip.View().Desired, d.Host)
+	_, isReserved := domains.Reserved(s.cfg.Gossip.View().Desired, d.Host)
 	return isReserved
 }
 
@@ -248,7 +248,7 @@ func (s *domainIssuer) isOrderedElsewhere(ctx context.Context, d *perigee.Domain
 		}
 	}
 
-	now := s.gossip.View().Desired.Domains.Find(d.Function, d.Host)
+	now := s.cfg.Gossip.View().Desired.Domains.Find(d.Function, d.Host)
 	return now == nil || now.Issued != d.Issued
 }
 
@@ -268,7 +268,7 @@ func (s *domainIssuer) order(ctx context.Context, account *acme.Account, d *peri
 
 // recordFailure records why a domain got no certificate, and when to try again.
 func (s *domainIssuer) recordFailure(ctx context.Context, d *perigee.Domain, cause error) error {
-	if d = s.gossip.View().Desired.Domains.Find(d.Function, d.Host); d == nil || ctx.Err() != nil {
+	if d = s.cfg.Gossip.View().Desired.Domains.Find(d.Function, d.Host); d == nil || ctx.Err() != nil {
 		return nil
 	}
 

@@ -115,18 +115,18 @@ func newDomainIssuer(s *Issuer, cfg Config) *domainIssuer {
 func (s *domainIssuer) run(ctx context.Context) {
 	s.tasksMu.Lock()
 	s.ctx = ctx
-	s.recallOrdersLocked(s.gossip.View())
+	s.recallOrdersLocked(s.cfg.Gossip.View())
 	s.tasksMu.Unlock()
 
 	var planned *perigee.Domains
 	var plannedFor string
-	changed := s.gossip.Watch(ctx)
+	changed := s.cfg.Gossip.Watch(ctx)
 	tick := time.NewTicker(time.Second) // the CA's settings can change without the View
 	defer tick.Stop()
 	surplusTick := time.NewTicker(surplusCheckInterval)
 	defer surplusTick.Stop()
 	for ctx.Err() == nil {
-		view := s.gossip.View()
+		view := s.cfg.Gossip.View()
 		hosts := view.Desired.Domains.ChangedSince(planned)
 		planned = view.Desired.Domains
 		if planned != nil {
@@ -142,7 +142,7 @@ func (s *domainIssuer) run(ctx context.Context) {
 		case <-changed:
 		case <-tick.C:
 		case <-surplusTick.C:
-			s.suspendSurplus(ctx, s.gossip.View())
+			s.suspendSurplus(ctx, s.cfg.Gossip.View())
 		}
 	}
 
@@ -206,7 +206,7 @@ func (s *domainIssuer) plan(host string) *domainTask {
 		return nil
 	}
 
-	view, t := s.gossip.View(), s.tasks[host]
+	view, t := s.cfg.Gossip.View(), s.tasks[host]
 	if !s.isResponsible(view, host) {
 		if t != nil && !t.isQueued { // otherwise drain calls again
 			t.timer.Stop()
@@ -269,7 +269,7 @@ func (s *domainIssuer) nextWorkLocked(view *perigee.View, host string, t *domain
 func (s *domainIssuer) runWhenFree(host string, t *domainTask) {
 	s.tasksMu.Lock()
 	defer s.tasksMu.Unlock()
-	ctx, view := s.ctx, s.gossip.View()
+	ctx, view := s.ctx, s.cfg.Gossip.View()
 	if ctx == nil || t.isQueued || s.tasks[host] != t || len(view.Desired.Domains.Claims(host)) == 0 {
 		return
 	}
@@ -339,7 +339,7 @@ func (s *Issuer) CheckDomain(ctx context.Context, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestedCheckTimeout)
 	defer cancel()
 
-	to := domainIssuerOf(s.gossip.View(), host)
+	to := domainIssuerOf(s.cfg.Gossip.View(), host)
 	switch to {
 	case "":
 		return errors.New("no issuer is up")
@@ -348,11 +348,11 @@ func (s *Issuer) CheckDomain(ctx context.Context, host string) error {
 		return nil
 	}
 
-	summary, err := checkDomainMethod.Send(ctx, s.controlTransport(to), host)
+	summary, err := checkDomainMethod.Send(ctx, s.cfg.Control(to), host)
 	if err != nil {
 		return err
 	}
-	peercall.Await(ctx, s.gossip, issuerQueryTimeout, func() bool { return summarizeClaims(s.gossip.View(), host) == summary })
+	peercall.Await(ctx, s.cfg.Gossip, issuerQueryTimeout, func() bool { return summarizeClaims(s.cfg.Gossip.View(), host) == summary })
 	return nil
 }
 
@@ -403,14 +403,14 @@ type domainOrderReport struct {
 func (s *domainIssuer) handle(mux *http.ServeMux, trackWrite func(http.Handler) http.Handler) {
 	check := func(ctx context.Context, _ perigee.NodeClaims, host string) (string, error) {
 		s.checkNow(ctx, host)
-		return summarizeClaims(s.gossip.View(), host), nil
+		return summarizeClaims(s.cfg.Gossip.View(), host), nil
 	}
 	mux.Handle(checkDomainMethod.Route, trackWrite(checkDomainMethod.Handler(check)))
 
 	domainOrderMethod.Handle(mux, func(_ context.Context, _ perigee.NodeClaims, host string) (domainOrderReport, error) {
 		var report domainOrderReport
 		s.update(func() { report.Running = s.tasks[host] != nil && s.tasks[host].isOrdering })
-		if owner := s.gossip.View().Desired.Domains.Owner(host); owner != nil {
+		if owner := s.cfg.Gossip.View().Desired.Domains.Owner(host); owner != nil {
 			report.Issued = owner.Issued
 		}
 		return report, nil

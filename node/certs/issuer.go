@@ -6,7 +6,6 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/peercall"
@@ -31,10 +29,7 @@ import (
 // consistent. When a node may no longer have a private key, a new certificate is ordered, since re-encrypting the old
 // key would not take it away from that node.
 type Issuer struct {
-	identity                   *identity.Node
-	epoch                      uint32 // the cluster's current epoch
-	gossip                     *gossip.Gossip
-	controlTransport           func(perigee.NodeID) http.RoundTripper
+	cfg                        Config
 	log                        *slog.Logger
 	acmeClient                 atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
 	previousClient             atomic.Pointer[acme.Client] // orders that began before the settings changed still use it
@@ -46,7 +41,6 @@ type Issuer struct {
 	limitedDirectory string // the URL of Let's Encrypt's directory, except in tests
 
 	domains *domainIssuer
-	isDrill bool
 
 	// Used only by the goroutine that calls Run:
 	settingsCheckedFor        *perigee.Desired
@@ -87,10 +81,7 @@ const (
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
-		identity:              cfg.Identity,
-		epoch:                 cfg.Epoch,
-		gossip:                cfg.Gossip,
-		controlTransport:      cfg.Control,
+		cfg:                   cfg,
 		log:                   cfg.Logger,
 		resolve:               resolvePublicHost,
 		limitedDirectory:      letsEncryptDirectory,
@@ -100,7 +91,7 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 		lookupSemaphore:       make(chan struct{}, maxConcurrentLookups),
 		wake:                  make(chan struct{}, 1),
 	}
-	s.domains, s.isDrill = newDomainIssuer(s, cfg), cfg.Drill
+	s.domains = newDomainIssuer(s, cfg)
 	if client != nil {
 		settings := client.Config()
 		s.ownSettings = &settings
@@ -109,23 +100,23 @@ func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	return s
 }
 
-func (s *Issuer) self() perigee.NodeID { return s.identity.Claims().ID }
+func (s *Issuer) self() perigee.NodeID { return s.cfg.Identity.Claims().ID }
 
 // Run orders and distributes certificates until ctx is canceled.
 func (s *Issuer) Run(ctx context.Context) error {
-	if !s.identity.Claims().HasRole(perigee.RoleIssuer) {
+	if !s.cfg.Identity.Claims().HasRole(perigee.RoleIssuer) {
 		<-ctx.Done()
 		return nil
 	}
 	defer s.wg.Wait()
 	backoff.Sleep(ctx, issuerStartupDelay)
 	s.awaitClockCheck(ctx)
-	if !s.isDrill {
-		s.reconcileACMESettings(s.gossip.View()) // domains need to know the CA
+	if !s.cfg.Drill {
+		s.reconcileACMESettings(s.cfg.Gossip.View()) // domains need to know the CA
 		s.wg.Go(func() { s.domains.run(ctx) })
 	}
 
-	changed := s.gossip.Watch(ctx)
+	changed := s.cfg.Gossip.Watch(ctx)
 	tick := time.NewTicker(issuerCheckInterval)
 	defer tick.Stop()
 	for ctx.Err() == nil {
@@ -148,7 +139,7 @@ func (s *Issuer) Run(ctx context.Context) error {
 func (s *Issuer) awaitClockCheck(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockCheckTimeout)
 	defer cancel()
-	for ctx.Err() == nil && !s.gossip.ClockKnown() {
+	for ctx.Err() == nil && !s.cfg.Gossip.ClockKnown() {
 		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 }
@@ -156,7 +147,7 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 // startDueOrdersAndRotations starts all work that is due and returns the maximum delay until the next check.
 func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) time.Duration {
 	again := issuerCheckInterval
-	view := s.gossip.View()
+	view := s.cfg.Gossip.View()
 	s.reconcileACMESettings(view)
 
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
@@ -283,9 +274,9 @@ func murmur3Finalize(v uint64) uint64 {
 func queryIssuers[Request, Reply any](ctx context.Context, s *Issuer, m peercall.Method[Request, Reply], request Request) (replies []Reply) {
 	ctx, cancel := context.WithTimeout(ctx, issuerQueryTimeout)
 	defer cancel()
-	others := slices.DeleteFunc(slices.Clone(availableIssuers(s.gossip.View())), func(id perigee.NodeID) bool { return id == s.self() })
+	others := slices.DeleteFunc(slices.Clone(availableIssuers(s.cfg.Gossip.View())), func(id perigee.NodeID) bool { return id == s.self() })
 	ask := func(ctx context.Context, id perigee.NodeID) (Reply, error) {
-		return m.Send(ctx, s.controlTransport(id), request)
+		return m.Send(ctx, s.cfg.Control(id), request)
 	}
 	for a := range peercall.Gather(ctx, others, len(others), ask) {
 		if a.Err == nil { // best effort
@@ -296,5 +287,5 @@ func queryIssuers[Request, Reply any](ctx context.Context, s *Issuer, m peercall
 }
 
 func (s *Issuer) caller() peercall.Caller {
-	return peercall.Caller{Self: s.identity.Claims(), Control: s.controlTransport}
+	return peercall.Caller{Self: s.cfg.Identity.Claims(), Control: s.cfg.Control}
 }

@@ -48,7 +48,7 @@ func (s *Issuer) followsLimits() bool { return s.acmeDirectoryURL() == s.limited
 
 func (s *Issuer) sharedHistory(view *perigee.View, name string) (history orderHistory, err error) {
 	if e := view.Desired.Web[perigee.WebName{Item: perigee.WebOrders, Name: name}]; e != nil {
-		if _, err := decryptEntry(s.identity, e, &history); err != nil {
+		if _, err := decryptEntry(s.cfg.Identity, e, &history); err != nil {
 			return history, fmt.Errorf("read the order history of %s: %w", name, err)
 		}
 	}
@@ -57,7 +57,7 @@ func (s *Issuer) sharedHistory(view *perigee.View, name string) (history orderHi
 
 // loadHistory adds the shared history of a name to this issuer's, behind which the View may lag.
 func (s *Issuer) loadHistory(name string, o *certOrder) error {
-	shared, err := s.sharedHistory(s.gossip.View(), name)
+	shared, err := s.sharedHistory(s.cfg.Gossip.View(), name)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +90,7 @@ func (s *Issuer) countOrderWithinLimits(ctx context.Context, name string, o *cer
 	now := time.Now()
 	var previewErr error
 	if !isRenewal {
-		previewErr = s.checkPreviewShare(s.gossip.View(), name, now)
+		previewErr = s.checkPreviewShare(s.cfg.Gossip.View(), name, now)
 	}
 
 	s.mu.Lock()
@@ -127,7 +127,7 @@ func (s *Issuer) checkLimitsLocked(o *certOrder, isRenewal bool, now time.Time) 
 	}
 
 	// The issuers divide the account's orders. A third is kept for hosts that are likely to get a certificate.
-	share := maxAccountOrders / max(1, len(availableIssuers(s.gossip.View())))
+	share := maxAccountOrders / max(1, len(availableIssuers(s.cfg.Gossip.View())))
 	if o.failures > 0 && !o.validation.changed {
 		share -= share / 3
 	}

@@ -74,7 +74,7 @@ func (s *Issuer) Handle(mux *http.ServeMux, trackWrite func(http.Handler) http.H
 
 // Status returns the certificate status of every function host. certs holds this node's certificates.
 func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
-	view := s.gossip.View()
+	view := s.cfg.Gossip.View()
 	orders, takers := s.ordersOfAllIssuers(ctx)
 	isPending := func(name string) bool { return orders[name].Running || orders[name].Error != "" }
 
@@ -137,11 +137,11 @@ func (s *Issuer) ordersOfAllIssuers(ctx context.Context) (map[string]certOrder, 
 
 // Renew asks the responsible issuer to order a new certificate.
 func (s *Issuer) Renew(ctx context.Context, name string) error {
-	if d := s.gossip.View().Desired.ServedDomain(name); d != nil {
+	if d := s.cfg.Gossip.View().Desired.ServedDomain(name); d != nil {
 		return fmt.Errorf("renew %s: it is a customer's domain, which is renewed automatically: see `perigee domain show %s %[1]s`", name, d.Function)
 	}
 
-	to := s.responsibleIssuer(s.gossip.View(), name)
+	to := s.responsibleIssuer(s.cfg.Gossip.View(), name)
 	if to == s.self() {
 		return s.renewNow(name)
 	}
@@ -150,7 +150,7 @@ func (s *Issuer) Renew(ctx context.Context, name string) error {
 
 // Import distributes an externally issued certificate through the responsible issuer.
 func (s *Issuer) Import(ctx context.Context, in *admin.CertImport) error {
-	to := s.responsibleIssuer(s.gossip.View(), in.Host)
+	to := s.responsibleIssuer(s.cfg.Gossip.View(), in.Host)
 	if to == s.self() {
 		return s.importCert(ctx, in)
 	}
@@ -164,7 +164,7 @@ func forwardToIssuer[Request any](ctx context.Context, s *Issuer, to perigee.Nod
 	}
 	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	_, err := m.Send(ctx, s.controlTransport(to), request)
+	_, err := m.Send(ctx, s.cfg.Control(to), request)
 	return err
 }
 
@@ -210,7 +210,7 @@ func (s *Issuer) renewNow(name string) error {
 	if s.acmeClient.Load() == nil {
 		return fmt.Errorf("renew %s: no public CA is configured on %s, which is responsible for it: see acme_email in node.toml", name, s.self())
 	}
-	isNeeded := slices.Contains(s.namesNeedingCerts(s.gossip.View()), name)
+	isNeeded := slices.Contains(s.namesNeedingCerts(s.cfg.Gossip.View()), name)
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,13 +236,13 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	if !time.Now().Before(cert.Leaf.NotAfter) {
 		return fmt.Errorf("import a certificate for %s: it expired at %v", in.Host, cert.Leaf.NotAfter)
 	}
-	if route := s.gossip.View().Desired.RouteHost(in.Host); route != in.Host {
+	if route := s.cfg.Gossip.View().Desired.RouteHost(in.Host); route != in.Host {
 		return fmt.Errorf("import a certificate for %s: it uses the certificate of the route %s: import that, or add a route for this host", in.Host, route)
 	}
-	if s.gossip.View().Desired.ServedDomain(in.Host) != nil {
+	if s.cfg.Gossip.View().Desired.ServedDomain(in.Host) != nil {
 		return fmt.Errorf("import a certificate for %s: a customer's domain cannot use one: add a route for this host", in.Host)
 	}
-	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
+	if len(s.cfg.Gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
 		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)
 	}
 	if err := s.publishAndWait(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c); err != nil {

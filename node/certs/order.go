@@ -128,7 +128,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	var c acme.Certificate
 	var old *x509.Certificate
 	if e != nil {
-		if ok, err := decryptEntry(s.identity, e, &c); ok && err == nil {
+		if ok, err := decryptEntry(s.cfg.Identity, e, &c); ok && err == nil {
 			if cert, err := c.Parse(name); err == nil {
 				old = cert.Leaf
 			}
@@ -155,7 +155,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	asked := o.renewalRequested
 
 	// A certificate is also replaced early if a node that has its private key was removed, or excluded by a residency.
-	forced := asked || (e != nil && keyKnownToExcludedNode(s.gossip.View(), e))
+	forced := asked || (e != nil && keyKnownToExcludedNode(s.cfg.Gossip.View(), e))
 	s.mu.Unlock()
 
 	// An early replacement waits for the weekly limit of the same CA, but not beyond the regular renewal.
@@ -187,10 +187,10 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	}
 
 	// The wait for the semaphore may have been long.
-	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || !s.isInCharge(s.gossip.View(), name) {
+	if s.otherIssuerIsOrdering(ctx, name, s.acmeDirectoryURL()) || !s.isInCharge(s.cfg.Gossip.View(), name) {
 		return errWaitingForIssuer
 	}
-	if now := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; now != nil && (e == nil || now.Version != e.Version) {
+	if now := s.cfg.Gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; now != nil && (e == nil || now.Version != e.Version) {
 		return nil // another issuer was faster
 	}
 
@@ -240,7 +240,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 // handleOrderError adds errWaitingForIssuer to an error that a change of the ACME account will resolve, and marks a lost
 // account for replacement. shared is the entry from which the order's account was read.
 func (s *Issuer) handleOrderError(err error, account *acme.Account, shared *perigee.WebEntry) error {
-	current := s.gossip.View().Desired.Web[s.accountEntryName()]
+	current := s.cfg.Gossip.View().Desired.Web[s.accountEntryName()]
 	accountChanged := current != nil && current.Version != shared.Version
 	if accountChanged || (account.Next != nil && acme.Refused(err)) {
 		return fmt.Errorf("%w: the account key is being rotated: %w", errWaitingForIssuer, err)
@@ -280,7 +280,7 @@ func (s *Issuer) otherIssuerIsOrdering(ctx context.Context, names ...string) boo
 
 // knownExpiry returns when the certificate in this node's View expires, or the zero time if there is none.
 func (s *Issuer) knownExpiry(name string) time.Time {
-	if e := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; e != nil {
+	if e := s.cfg.Gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; e != nil {
 		return e.Expires
 	}
 	return time.Time{}

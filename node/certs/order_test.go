@@ -140,7 +140,7 @@ func TestIssuerWaitsForCertificateThatAnotherIssuerJustObtained(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i.controlTransport = peersAnswering(orders)
+	i.cfg.Control = peersAnswering(orders)
 	member.Wait(t, time.Minute, "the issuer waits for the missing certificate", func() bool {
 		return i.otherIssuerIsOrdering(t.Context(), unknown)
 	})
@@ -158,7 +158,7 @@ func TestIssuerDoesNotOrderCertificateThatAnotherIssuerHandles(t *testing.T) {
 	s.shared("a.shop.example", 0, "fra-1", "wdc-1") // ensures that there is an account
 	mine, other := s.hostOf(s.ID())+".shop.example", s.hostOf(rest[0].ID())+".shop.example"
 	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
-	i.controlTransport = peersAnswering(fmt.Appendf(nil, `{%q: {"running": true}}`, mine))
+	i.cfg.Control = peersAnswering(fmt.Appendf(nil, `{%q: {"running": true}}`, mine))
 	for _, name := range []string{mine, other} {
 		if err := i.orderIfDue(t.Context(), name, &certOrder{}, nil); !errors.Is(err, errWaitingForIssuer) {
 			t.Errorf("%s: %v, want that another is at it", name, err)
@@ -461,8 +461,8 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	mine := s.hostOf(s.ID()) + ".shop.example"
 	item := perigee.WebName{Item: perigee.WebOrders, Name: mine}
 	noted := func(i *Issuer) (times orderHistory) {
-		if e := i.gossip.View().Desired.Web[item]; e != nil {
-			if _, err := decryptEntry(i.identity, e, &times); err != nil {
+		if e := i.cfg.Gossip.View().Desired.Web[item]; e != nil {
+			if _, err := decryptEntry(i.cfg.Identity, e, &times); err != nil {
 				t.Fatal(err)
 			}
 		}

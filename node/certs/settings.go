@@ -115,7 +115,7 @@ func (s *Issuer) openAccount(e *perigee.WebEntry) *sharedAccount {
 	}
 
 	var a sharedAccount
-	ok, err := decryptEntry(s.identity, e, &a)
+	ok, err := decryptEntry(s.cfg.Identity, e, &a)
 	if err != nil {
 		s.log.Warn("failed to decrypt the ACME account", "err", err)
 	}
@@ -157,7 +157,7 @@ func (s *Issuer) shareOwnSettings(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if a.Next != nil || keyKnownToExcludedNode(s.gossip.View(), e) {
+	if a.Next != nil || keyKnownToExcludedNode(s.cfg.Gossip.View(), e) {
 		return errWaitingForIssuer // the key is rotated first
 	}
 
@@ -172,7 +172,7 @@ func (s *Issuer) shareOwnSettings(ctx context.Context) error {
 // withSettings returns the entry for an account, with the cluster's settings and the changes in this node's.
 func (s *Issuer) withSettings(a *acme.Account) *sharedAccount {
 	shared := &sharedAccount{Account: *a}
-	if old := s.openAccount(s.gossip.View().Desired.Web[s.accountEntryName()]); old != nil {
+	if old := s.openAccount(s.cfg.Gossip.View().Desired.Web[s.accountEntryName()]); old != nil {
 		shared.CA, shared.Declared, shared.Chosen = old.CA, old.Declared, old.Chosen
 	}
 

@@ -25,10 +25,10 @@ func (s *Issuer) publishEncrypted(ctx context.Context, name perigee.WebName, exp
 func (s *Issuer) publishAndWait(ctx context.Context, name perigee.WebName, expires time.Time, v any) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	changed := s.gossip.Watch(ctx)
+	changed := s.cfg.Gossip.Watch(ctx)
 	version, err := s.writeEncryptedEntry(ctx, name, expires, v)
 	for err == nil {
-		if e := s.gossip.View().Desired.Web[name]; e != nil && e.Version >= version {
+		if e := s.cfg.Gossip.View().Desired.Web[name]; e != nil && e.Version >= version {
 			return nil
 		}
 		select {
@@ -50,13 +50,13 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 		Item:    name.Item,
 		Name:    name.Name,
 		Version: uint64(time.Now().UnixMicro()),
-		Chain:   s.identity.Chain(),
+		Chain:   s.cfg.Identity.Chain(),
 	}
 	if !expires.IsZero() {
 		p.Expires = expires.Unix()
 	}
-	recipients := append(s.encryptionRecipients(s.gossip.View(), name), removed...)
-	env, err := identity.Seal(text, recipients, encryptionContext(s.identity, name, p.Version))
+	recipients := append(s.encryptionRecipients(s.cfg.Gossip.View(), name), removed...)
+	env, err := identity.Seal(text, recipients, encryptionContext(s.cfg.Identity, name, p.Version))
 	if err != nil {
 		return 0, err
 	}
@@ -68,11 +68,11 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 
 // submit signs a record and stores it, even if ctx is canceled.
 func (s *Issuer) submit(ctx context.Context, p record.Payload) error {
-	_, b, err := record.Sign(s.identity.Key(), s.identity.Cluster(), s.epoch, s.gossip.Now(), nil, p)
+	_, b, err := record.Sign(s.cfg.Identity.Key(), s.cfg.Identity.Cluster(), s.cfg.Epoch, s.cfg.Gossip.Now(), nil, p)
 	if err != nil {
 		return err
 	}
-	_, err = s.gossip.Submit(context.WithoutCancel(ctx), b)
+	_, err = s.cfg.Gossip.Submit(context.WithoutCancel(ctx), b)
 	return err
 }
 
@@ -217,7 +217,7 @@ func (s *Issuer) reencryptForNewNodes(ctx context.Context, view *perigee.View) {
 		case perigee.WebOrders:
 			v = &orderHistory{}
 		}
-		ok, err := decryptEntry(s.identity, e, v)
+		ok, err := decryptEntry(s.cfg.Identity, e, v)
 		if err == nil && ok {
 			_, err = s.writeEncryptedEntry(ctx, name, e.Expires, v, s.removedRecipients(view, e)...)
 			if err == nil {

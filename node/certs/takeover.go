@@ -83,8 +83,8 @@ func (s *Issuer) handOver(ctx context.Context, name string, o *certOrder) {
 	query := url.Values{"name": {name}, "renew": {fmt.Sprint(o.renewalRequested)}}
 	s.mu.Unlock()
 	var taker perigee.NodeID
-	for _, id := range issuersAfter(s.gossip.View(), name, s.self()) {
-		_, err := takeoverMethod.Send(ctx, s.controlTransport(id), query)
+	for _, id := range issuersAfter(s.cfg.Gossip.View(), name, s.self()) {
+		_, err := takeoverMethod.Send(ctx, s.cfg.Control(id), query)
 		if err == nil {
 			taker = id
 			break
@@ -114,8 +114,8 @@ func issuersAfter(view *perigee.View, name string, self perigee.NodeID) (after [
 
 // takeOver makes this issuer order a name for the next takeoverDuration.
 func (s *Issuer) takeOver(name string, renew bool) error {
-	view := s.gossip.View()
-	if !s.identity.Claims().HasRole(perigee.RoleIssuer) || !slices.Contains(s.namesNeedingCerts(view), name) || !s.mayIssue(view, name) {
+	view := s.cfg.Gossip.View()
+	if !s.cfg.Identity.Claims().HasRole(perigee.RoleIssuer) || !slices.Contains(s.namesNeedingCerts(view), name) || !s.mayIssue(view, name) {
 		return fmt.Errorf("take over %.300q: %s orders no certificate for this name", name, s.self())
 	}
 	s.mu.Lock()

@@ -82,7 +82,7 @@ func (s *Issuer) rotateTicketKeys(ctx context.Context, view *perigee.View, now t
 func (s *Issuer) nextTicketKeys(view *perigee.View, old *perigee.WebEntry) *ticketKeys {
 	var keys ticketKeys
 	if old != nil && !keyKnownToExcludedNode(view, old) {
-		if ok, err := decryptEntry(s.identity, old, &keys); !ok || err != nil {
+		if ok, err := decryptEntry(s.cfg.Identity, old, &keys); !ok || err != nil {
 			keys.Keys = nil
 		}
 	}

@@ -120,7 +120,7 @@ func (v *validationState) challengeTypes(client *acme.Client, view *perigee.View
 func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name string, replaces *x509.Certificate, o *certOrder) (*acme.Certificate, error) {
 	client := s.acmeClient.Load()
 	s.mu.Lock()
-	types, allowance := o.validation.challengeTypes(client, s.gossip.View(), name), o.validation.allowance()
+	types, allowance := o.validation.challengeTypes(client, s.cfg.Gossip.View(), name), o.validation.allowance()
 	requested := o.operatorWaits
 	o.validation.changed, o.operatorWaits = false, false
 	s.mu.Unlock()
@@ -160,7 +160,7 @@ func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name str
 		<-lookedUp
 		s.mu.Lock()
 		if lookupErr == nil {
-			o.validation.answer, o.validation.pointsHere = answer, pointsAtMembers(s.gossip.View(), answer)
+			o.validation.answer, o.validation.pointsHere = answer, pointsAtMembers(s.cfg.Gossip.View(), answer)
 		}
 		o.validation.failedType, o.validation.cachedUntil = challengeType, time.Now().Add(timeInCACache(answer))
 		o.failedValidations = timesWithin(append(o.failedValidations, time.Now()), failedValidationWindow, time.Now())
@@ -218,7 +218,7 @@ func (s *Issuer) watchDNS(ctx context.Context, name string, now time.Time) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		o.validation.lookingUp = false
-		if err == nil && !o.Running && o.validation.observe(answer, pointsAtMembers(s.gossip.View(), answer)) {
+		if err == nil && !o.Running && o.validation.observe(answer, pointsAtMembers(s.cfg.Gossip.View(), answer)) {
 			o.NextAttempt = clustertime.Later(o.retryAfter, o.validation.cachedUntil)
 			s.checkSoon()
 		}
@@ -235,7 +235,7 @@ func (s *Issuer) lookUp(ctx context.Context, name string) (freshdns.Answer, erro
 	}
 
 	host := manifest.SampleHost(name)
-	if d := s.gossip.View().Desired; !d.HasHost(name) {
+	if d := s.cfg.Gossip.View().Desired; !d.HasHost(name) {
 		hosts := slices.Sorted(d.Hosts())
 		if i := slices.IndexFunc(hosts, func(host string) bool { return manifest.WildcardOf(host) == name }); i >= 0 {
 			host = hosts[i]

@@ -16,13 +16,13 @@ import (
 // Unlike the other scope rules, this one is checked when records enter the cluster and not when gossip merges them. It
 // depends on which other functions are live, so nodes would disagree about it, and it must not invalidate old records.
 func (d *Deployer) checkAccounts(records ...[]byte) error {
-	desired := d.gossip.View().Desired
+	desired := d.cfg.Gossip.View().Desired
 	for _, raw := range records {
 		rec, ptr, err := decodeRecord[*record.Pointer](raw)
 		if err != nil || ptr.Revision.IsZero() {
 			continue
 		}
-		author, _ := d.gossip.Person(rec.Key)
+		author, _ := d.cfg.Gossip.Person(rec.Key)
 		if len(author.Scope.Functions)+len(author.Scope.Accounts) == 0 {
 			continue
 		}

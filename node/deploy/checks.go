@@ -23,7 +23,7 @@ type proposal struct {
 }
 
 func (d *Deployer) propose(next *perigee.Function) *proposal {
-	v := d.gossip.View()
+	v := d.cfg.Gossip.View()
 	return &proposal{view: v, next: next, plan: placement.NewPlanner(v).Plan(next)}
 }
 
@@ -60,15 +60,15 @@ func (d *Deployer) checkGoingLive(ctx context.Context, p *proposal) error {
 	}
 
 	// A preview with a copy of another environment's data must keep that environment's hard rules.
-	if err := d.state.CheckCopiedData(ctx, next); err != nil {
+	if err := d.cfg.State.CheckCopiedData(ctx, next); err != nil {
 		return err
 	}
 
 	// The hard rules must allow the S3 services that hold its blobs.
-	if d.blobs == nil {
+	if d.cfg.Blobs == nil {
 		return nil
 	}
-	return d.blobs.CheckPromotion(ctx, next)
+	return d.cfg.Blobs.CheckPromotion(ctx, next)
 }
 
 // checkProject is the list of checks that find a mistake in a new revision, which its author can correct. They never stop a
@@ -82,34 +82,34 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 	}
 
 	// The same goes for the classes of Durable Objects, except in a development cluster.
-	if !d.disposable {
+	if !d.cfg.Disposable {
 		if err := manifest.CheckNewClasses(p.view, m); err != nil {
 			return err
 		}
 	}
 
 	// A server must stay one until its manifest chooses otherwise. `perigee dev` follows the program instead.
-	if err := checkKeepsServer(p.view.Desired.Functions[m.Name], m); err != nil && !d.disposable {
+	if err := checkKeepsServer(p.view.Desired.Functions[m.Name], m); err != nil && !d.cfg.Disposable {
 		return err
 	}
 
 	// The manifest must expect blobs where they are, and a new S3 service must work.
-	if d.blobs == nil {
+	if d.cfg.Blobs == nil {
 		return nil
 	}
-	return d.blobs.CheckChange(group.WithRevision(ctx, group.Exempt), p.next)
+	return d.cfg.Blobs.CheckChange(group.WithRevision(ctx, group.Exempt), p.next)
 }
 
 // returns reports whether a revision has been deployed before, as in a rollback, a change of placement or a restore.
 func (d *Deployer) returns(rev *perigee.Revision) bool {
-	_, _, recorded := d.gossip.RevisionByID(rev.Manifest.Name, rev.ID)
+	_, _, recorded := d.cfg.Gossip.RevisionByID(rev.Manifest.Name, rev.ID)
 	return recorded || d.isRestored(rev)
 }
 
 // isRestored reports whether a revision has the code of another one, from a backup. Any author can write the message that
 // says so, but only operators restore.
 func (d *Deployer) isRestored(rev *perigee.Revision) bool {
-	author, _ := d.gossip.Person(rev.Author)
+	author, _ := d.cfg.Gossip.Person(rev.Author)
 	return author.Role == record.TokenOperator && rev.OriginalID() != rev.ID
 }
 

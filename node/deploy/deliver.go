@@ -102,10 +102,10 @@ func reportAdmitted(progress func(admin.DeployEvent), fn *perigee.Function, on p
 
 // checkCanTakeBundle checks this node's disk space. A container's layers are not in the archive, so they must be here already.
 func (d *Deployer) checkCanTakeBundle(rev *perigee.Revision) error {
-	if err := d.replicator.Room(rev); err != nil {
+	if err := d.cfg.Worker.Room(rev); err != nil {
 		return err
 	}
-	if len(d.store.MissingLayers(&rev.Manifest)) > 0 {
+	if len(d.cfg.Store.MissingLayers(&rev.Manifest)) > 0 {
 		return errLayersMissing
 	}
 	return nil
@@ -113,7 +113,7 @@ func (d *Deployer) checkCanTakeBundle(rev *perigee.Revision) error {
 
 // deliverToSelf receives the archive on this node, and reports the result of the revision's probe, if there is one.
 func (d *Deployer) deliverToSelf(ctx context.Context, fn *perigee.Function, archive io.Reader, progress func(admin.DeployEvent)) error {
-	if d.store.Has(fn.Live.Bundle) {
+	if d.cfg.Store.Has(fn.Live.Bundle) {
 		if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
 			return err
 		}
@@ -148,7 +148,7 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 		ctx, cancel = context.WithTimeout(ctx, largeCopyWait)
 		defer cancel()
 	}
-	for _, id := range d.replicator.Nearest(plan.Replicas) {
+	for _, id := range d.cfg.Worker.Nearest(plan.Replicas) {
 		if id == first || id == d.self {
 			continue
 		}
@@ -175,11 +175,11 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 // awaitReplicaState waits until gossip shows that a replica has reached the given state, then gives other nodes time to
 // learn it too.
 func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, replica perigee.NodeID, to perigee.Warmth) {
-	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool {
-		p := d.gossip.View().Observed.Nodes[replica]
+	peercall.Await(ctx, d.cfg.Gossip, replicaStateGossipTimeout, func() bool {
+		p := d.cfg.Gossip.View().Observed.Nodes[replica]
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})
-	if !d.disposable || replica != d.self {
+	if !d.cfg.Disposable || replica != d.self {
 		backoff.Sleep(ctx, worker.HeadStart)
 	}
 }

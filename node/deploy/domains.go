@@ -13,7 +13,7 @@ import (
 
 // takesDomains reports whether a record may let its routes take the domains of other functions.
 func (d *Deployer) takesDomains(key perigee.KeyID, ptr *record.Pointer) bool {
-	author, _ := d.gossip.Person(key)
+	author, _ := d.cfg.Gossip.Person(key)
 	return ptr.TakesDomains && author.Role == record.TokenOperator
 }
 

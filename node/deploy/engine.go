@@ -27,5 +27,5 @@ func (d *Deployer) TakeEngine(ctx context.Context, size int64, in io.Reader) err
 	if fn.Live.Manifest.Engine.IsZero() {
 		return errors.New("the revision does not specify a language engine")
 	}
-	return d.replicator.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
+	return d.cfg.Worker.TakeEngine(ctx, fn.Live.Manifest.Engine, size, in)
 }

@@ -113,7 +113,7 @@ func (d *Deployer) missingLayers(ctx context.Context, on perigee.NodeID, req upl
 		if err != nil {
 			return nil, err
 		}
-		return d.replicator.GatherLayers(ctx, fn.Live)
+		return d.cfg.Worker.GatherLayers(ctx, fn.Live)
 	}
 	// The offer has a short timeout, which the next request cannot have because the replica may copy layers from its peers.
 	_, err = d.offerBundle(ctx, on, req.revision, req.pointer)
@@ -134,7 +134,7 @@ func (d *Deployer) sendLayer(ctx context.Context, to perigee.NodeID, req uploadR
 		if err != nil {
 			return err
 		}
-		return wrapUploadTimeout(d.replicator.TakeLayer(ctx, fn.Live, req.layer, req.content))
+		return wrapUploadTimeout(d.cfg.Worker.TakeLayer(ctx, fn.Live, req.layer, req.content))
 	}
 	fn, err := d.proposedFunction(ctx, req.revision, req.pointer)
 	if err != nil {
@@ -149,7 +149,7 @@ func (d *Deployer) sendLayer(ctx context.Context, to perigee.NodeID, req uploadR
 
 // checkPeerMayHold applies the hard rules to a node that the client has named.
 func (d *Deployer) checkPeerMayHold(fn *perigee.Function, to perigee.NodeID) error {
-	v := d.gossip.View()
+	v := d.cfg.Gossip.View()
 	peer := v.Observed.Nodes[to]
 	if peer == nil {
 		return fmt.Errorf("there is no node %.80q", to)
@@ -171,10 +171,10 @@ func (d *Deployer) sendStoredLayers(ctx context.Context, limit *timeLimit, fn *p
 		return err
 	}
 	send := func(l perigee.Layer, first int) error {
-		if err := d.store.CheckLayer(fn.Name, l); err != nil {
+		if err := d.cfg.Store.CheckLayer(fn.Name, l); err != nil {
 			return err
 		}
-		f, err := os.Open(d.store.Layers.Path(l.Digest))
+		f, err := os.Open(d.cfg.Store.Layers.Path(l.Digest))
 		if err != nil {
 			return err
 		}

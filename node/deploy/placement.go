@@ -37,11 +37,11 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 		}
 	}()
 
-	live := d.gossip.View().Desired.Functions[ptr.Function]
+	live := d.cfg.Gossip.View().Desired.Functions[ptr.Function]
 	if live == nil || live.Live.ID != record.RevisionID(ptr.Revision) {
 		return out, fmt.Errorf("revision %s is not the live one: see `perigee show %s`", record.RevisionID(ptr.Revision), ptr.Function)
 	}
-	revision, ok := d.gossip.Record(ptr.Revision)
+	revision, ok := d.cfg.Gossip.Record(ptr.Revision)
 	if !ok {
 		return out, fmt.Errorf("the record of revision %s is not known here yet: try again in a moment", live.Live.ID)
 	}
@@ -54,7 +54,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	// A replica of the new plan must have the bundle before the rules change.
 	first := d.mostReadyReplica(fn, plan)
 	if first == "" {
-		if !d.store.HasRevision(fn.Live) {
+		if !d.cfg.Store.HasRevision(fn.Live) {
 			limit.timer.Reset(UploadTimeout) // only the node that sends the bundle sees the progress, and it has its own limit
 			return d.forwardPlacement(ctx, fn, pointer)
 		}
@@ -76,7 +76,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 
 // mostReadyReplica returns the warmest planned replica that has the bundle, or "" if there is none.
 func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (best perigee.NodeID) {
-	nodes, bestState := d.gossip.View().Observed.Nodes, perigee.Absent
+	nodes, bestState := d.cfg.Gossip.View().Observed.Nodes, perigee.Absent
 	for _, id := range plan.Replicas {
 		if p := nodes[id]; p != nil && p.Routable() && p.Revisions[fn.Live.ID] > bestState {
 			best, bestState = id, p.Revisions[fn.Live.ID]
@@ -87,11 +87,11 @@ func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (
 
 // sendStoredBundle sends this node's copy of the bundle to a planned replica.
 func (d *Deployer) sendStoredBundle(ctx context.Context, limit *timeLimit, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) (perigee.NodeID, error) {
-	defer d.replicator.UseRevision(fn.Live)()
+	defer d.cfg.Worker.UseRevision(fn.Live)()
 	if err := d.sendStoredLayers(ctx, limit, fn, plan, revision, pointer); err != nil {
 		return "", err
 	}
-	archive, _, err := d.store.Open(fn.Live.Bundle)
+	archive, _, err := d.cfg.Store.Open(fn.Live.Bundle)
 	if err != nil {
 		return "", err
 	}
@@ -109,13 +109,13 @@ var placementMethod = peercall.Method[[]byte, admin.Placed]{Route: "POST /placem
 
 // forwardPlacement forwards a placement change to the nearest node that has the bundle.
 func (d *Deployer) forwardPlacement(ctx context.Context, fn *perigee.Function, pointer []byte) (out admin.Placed, err error) {
-	replicas := d.replicator.Replicas(fn.Live.ID)
+	replicas := d.cfg.Worker.Replicas(fn.Live.ID)
 	if len(replicas) == 0 {
 		return out, errors.New("no running node has the function's bundle: deploy it again from its sources")
 	}
 	ctx, done := peercall.Outlasting(ctx)
 	defer done()
-	out, err = placementMethod.Send(ctx, d.controlTransport(replicas[0]), pointer)
+	out, err = placementMethod.Send(ctx, d.cfg.Control(replicas[0]), pointer)
 	if err != nil {
 		return out, fmt.Errorf("forward the change to %s, which has the bundle: %w", replicas[0], err)
 	}
@@ -138,7 +138,7 @@ func (d *Deployer) acceptPlacement(ctx context.Context, _ perigee.NodeClaims, po
 	if err != nil {
 		return admin.Placed{}, err
 	}
-	if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.HasRevision(live.Live) {
+	if live := d.cfg.Gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.cfg.Store.HasRevision(live.Live) {
 		return admin.Placed{}, errors.New("this node no longer has the bundle: try again")
 	}
 	return d.changePlacement(ctx, pointer)

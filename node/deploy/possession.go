@@ -17,7 +17,7 @@ import (
 // checkAuthorHasBundle reads the upload of a bundle that a replica already stores, unless the author's scope gives
 // access to that bundle anyway.
 func (d *Deployer) checkAuthorHasBundle(rev *perigee.Revision, archive io.Reader) error {
-	author, _ := d.gossip.Person(rev.Author)
+	author, _ := d.cfg.Gossip.Person(rev.Author)
 	inScope, _ := d.usersOfBundle(rev.Author, rev.Bundle)
 	if inScope || len(author.Scope.Functions) == 0 {
 		return nil
@@ -41,7 +41,7 @@ func (d *Deployer) checkBundleScope(records ...[]byte) error {
 		if err != nil {
 			continue
 		}
-		author, _ := d.gossip.Person(rec.Key)
+		author, _ := d.cfg.Gossip.Person(rec.Key)
 		inScope, outOfScope := d.usersOfBundle(rec.Key, rev.Bundle)
 		if outOfScope && !inScope && len(author.Scope.Functions) > 0 {
 			return errBundleNotUploaded(rec.Key, rev.Bundle)
@@ -53,10 +53,10 @@ func (d *Deployer) checkBundleScope(records ...[]byte) error {
 // usersOfBundle reports whether functions within and outside a key's scope keep a bundle.
 func (d *Deployer) usersOfBundle(key perigee.KeyID, bundle perigee.Digest) (inScope, outOfScope bool) {
 	has := func(rev *perigee.Revision) bool { return rev.Bundle == bundle }
-	for _, fn := range d.gossip.View().Desired.Functions {
+	for _, fn := range d.cfg.Gossip.View().Desired.Functions {
 		inSplit := fn.Split != nil && has(fn.Split.Candidate)
 		if has(fn.Live) || slices.ContainsFunc(fn.Kept, has) || inSplit {
-			allowed := d.gossip.InScope(key, fn.Name)
+			allowed := d.cfg.Gossip.InScope(key, fn.Name)
 			inScope, outOfScope = inScope || allowed, outOfScope || !allowed
 		}
 	}

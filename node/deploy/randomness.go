@@ -11,7 +11,7 @@ import (
 // bytes. A revision that returns keeps running, as it does after a restart or a change of its secrets, and `perigee status`
 // names it. A development cluster only warns.
 func (d *Deployer) checkSharesNoRandomness(rev *perigee.Revision) (warning string, err error) {
-	module, shares := d.replicator.SharedRandomness()[rev.ID]
+	module, shares := d.cfg.Worker.SharedRandomness()[rev.ID]
 	if !shares || d.returns(rev) {
 		return "", nil
 	}
@@ -23,7 +23,7 @@ func (d *Deployer) checkSharesNoRandomness(rev *perigee.Revision) (warning strin
 	text := fmt.Sprintf(`%s draws random bytes, itself or through a package, so every request would get the same ones, and any IDs or tokens made from them: `+
 		`draw them in the handler, or keep a key in a secret; set isolation = "shared" for instances that each run that code; `+
 		`or set isolation = "image" if all requests may share the bytes`, code)
-	if d.disposable {
+	if d.cfg.Disposable {
 		return text, nil
 	}
 	return "", errors.New(text)

@@ -29,17 +29,17 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 	if err != nil {
 		return nil, err
 	}
-	self := d.selfClaims
-	if rule, ok := placement.Allowed(fn.Policy(), self, d.gossip.View().Desired.Regions); !ok {
+	self := d.cfg.Self
+	if rule, ok := placement.Allowed(fn.Policy(), self, d.cfg.Gossip.View().Desired.Regions); !ok {
 		return nil, fmt.Errorf("node %s in %s may not hold %s: %s", self.ID, self.Region, fn.Name, rule)
 	}
-	if p := d.gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
+	if p := d.cfg.Gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
 		return nil, fmt.Errorf("%s is stopping", self.ID)
 	}
-	if why, ok := placement.CanRun(&fn.Live.Manifest, d.gossip.View().Observed.Nodes[self.ID]); !ok {
+	if why, ok := placement.CanRun(&fn.Live.Manifest, d.cfg.Gossip.View().Observed.Nodes[self.ID]); !ok {
 		return nil, errors.New(why)
 	}
-	if err := d.replicator.Room(fn.Live); err != nil {
+	if err := d.cfg.Worker.Room(fn.Live); err != nil {
 		return nil, err
 	}
 	return fn, nil
@@ -64,7 +64,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 			return fmt.Errorf("the upload took more than %v, so the release command can no longer start: "+
 				"set DeployOptions.Archive, or deploy over a faster connection", Timeout)
 		}
-		if err := d.replicator.Expect(fn); err != nil { // the registration may have expired during a long upload
+		if err := d.cfg.Worker.Expect(fn); err != nil { // the registration may have expired during a long upload
 			return err
 		}
 
@@ -72,16 +72,16 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 			return err
 		}
 		if d.awaitsRelease(fn) { // The probe may need what the release command does.
-			return d.replicator.Ensure(ctx, fn.Live, perigee.Held, "")
+			return d.cfg.Worker.Ensure(ctx, fn.Live, perigee.Held, "")
 		}
 		to := perigee.Warm
-		if live := d.gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
+		if live := d.cfg.Gossip.View().Desired.Functions[fn.Name]; live != nil && live.Live.ID == fn.Live.ID {
 			to = perigee.Held
 		}
 		if err := d.prepareStateForProbe(ctx, fn); err != nil {
 			return err
 		}
-		if err := d.replicator.Ensure(ctx, fn.Live, to, ""); err != nil {
+		if err := d.cfg.Worker.Ensure(ctx, fn.Live, to, ""); err != nil {
 			return err
 		}
 		if randomWarning, err = d.checkSharesNoRandomness(fn.Live); err != nil {
@@ -104,16 +104,16 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 	probeResult = d.withWarning(probeResult, fn.Live.ID, pageWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, randomWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, memoryWarning)
-	return d.withWarning(probeResult, fn.Live.ID, d.replicator.StartWarning(fn.Live.ID)), nil
+	return d.withWarning(probeResult, fn.Live.ID, d.cfg.Worker.StartWarning(fn.Live.ID)), nil
 }
 
 // storeUpload stores the archive of a revision, unless this node already has it.
 func (d *Deployer) storeUpload(ctx context.Context, rev *perigee.Revision, archive io.Reader) error {
-	if d.store.Has(rev.Bundle) {
+	if d.cfg.Store.Has(rev.Bundle) {
 		return nil
 	}
 	size := int64(rev.Size)
-	if err := d.store.Put(ctx, rev.Bundle, size, io.LimitReader(archive, size)); err != nil {
+	if err := d.cfg.Store.Put(ctx, rev.Bundle, size, io.LimitReader(archive, size)); err != nil {
 		return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
 	}
 	// Over HTTP/1, net/http notices a client that disconnects only after the end of the request body has been read.
@@ -137,14 +137,14 @@ func (d *Deployer) withWarning(probeResult *admin.DeployEvent, id perigee.Revisi
 // not be recorded, because it would displace one that is kept for rollbacks.
 func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin.DeployEvent, error) {
 	timeout := Timeout // the function's own timeout applies first
-	if d.gossip.View().Desired.Functions[fn.Name] == nil {
+	if d.cfg.Gossip.View().Desired.Functions[fn.Name] == nil {
 		timeout = firstRevisionProbeTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
+	answer, bad, asked, err := d.cfg.Worker.Answered(ctx, fn.Live.ID)
 	var obstacle error
-	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 {
+	if v := d.cfg.Gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 {
 		obstacle = d.checkPlacementAllowsState(v, fn.Name)
 	}
 	switch {
@@ -155,7 +155,7 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 			"that it can serve, or deploy it anyway with --rollout all", d.self, err)
 	case !asked:
 		return nil, nil
-	case (bad || answer == "") && probeLackedState(d.gossip.View(), fn, answer):
+	case (bad || answer == "") && probeLackedState(d.cfg.Gossip.View(), fn, answer):
 		answer, bad = "skipped, because a new function gets its buckets and queues only when it goes live; set `health` to check it earlier", false
 	case answer == "":
 		answer, bad = fmt.Sprintf("no response within %v", timeout), true
@@ -172,12 +172,12 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 // checkFrontPage checks a new revision's front page. It leaves out a revision that returns, as in a rollback or a restore, and
 // the reloads of `perigee dev`, whose user has the page open.
 func (d *Deployer) checkFrontPage(ctx context.Context, fn *perigee.Function) (warning string, err error) {
-	isReload := d.disposable && fn.Rollout == placement.RolloutAll
+	isReload := d.cfg.Disposable && fn.Rollout == placement.RolloutAll
 	if d.returns(fn.Live) || isReload {
 		return "", nil
 	}
 
-	warning, err = d.replicator.CheckFrontPage(ctx, fn)
+	warning, err = d.cfg.Worker.CheckFrontPage(ctx, fn)
 	if err != nil {
 		return "", fmt.Errorf("the probe on %s failed: %w: fix the page, or deploy it anyway with --rollout all; "+
 			"if `health` in the manifest names another path, such a fault is only a warning", d.self, err)
@@ -188,17 +188,17 @@ func (d *Deployer) checkFrontPage(ctx context.Context, fn *perigee.Function) (wa
 // startupFailure returns a warning if the module of a new function does not start, or else nil. Loading misses that in
 // a module that restarts for each request. The revision goes live regardless, as placement.RolloutAll demands.
 func (d *Deployer) startupFailure(ctx context.Context, fn *perigee.Function) *admin.DeployEvent {
-	if m := &fn.Live.Manifest; m.Source != "" || m.Container != nil || d.gossip.View().Desired.Functions[fn.Name] != nil {
+	if m := &fn.Live.Manifest; m.Source != "" || m.Container != nil || d.cfg.Gossip.View().Desired.Functions[fn.Name] != nil {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, startupFailureTimeout)
 	defer cancel()
-	answer, _, _, err := d.replicator.Answered(ctx, fn.Live.ID)
+	answer, _, _, err := d.cfg.Worker.Answered(ctx, fn.Live.ID)
 	if err != nil {
 		answer = err.Error()
 	}
-	if !strings.Contains(answer, "during startup") || probeLackedState(d.gossip.View(), fn, answer) {
+	if !strings.Contains(answer, "during startup") || probeLackedState(d.cfg.Gossip.View(), fn, answer) {
 		return nil
 	}
 	return &admin.DeployEvent{Step: admin.StepAnswered, Node: d.self, Revision: fn.Live.ID, Detail: answer, Failed: true}
@@ -207,20 +207,20 @@ func (d *Deployer) startupFailure(ctx context.Context, fn *perigee.Function) *ad
 // copyBundleFrom downloads a revision from a peer and compiles it. It is not loaded until it has passed its canary run on
 // that peer.
 func (d *Deployer) copyBundleFrom(ctx context.Context, fn *perigee.Function, from perigee.NodeID) error {
-	return d.withPendingDeploy(fn, func() error { return d.replicator.Ensure(ctx, fn.Live, perigee.Held, from) })
+	return d.withPendingDeploy(fn, func() error { return d.cfg.Worker.Ensure(ctx, fn.Live, perigee.Held, from) })
 }
 
 // withPendingDeploy registers a revision as pending while load runs and until its records arrive.
 func (d *Deployer) withPendingDeploy(fn *perigee.Function, load func() error) error {
-	defer d.replicator.UseRevision(fn.Live)()
-	if err := d.replicator.Expect(fn); err != nil {
+	defer d.cfg.Worker.UseRevision(fn.Live)()
+	if err := d.cfg.Worker.Expect(fn); err != nil {
 		return err
 	}
 	if err := load(); err != nil {
-		d.replicator.Abandon(fn.Live.ID)
+		d.cfg.Worker.Abandon(fn.Live.ID)
 		return err
 	}
-	return d.replicator.Expect(fn) // registering the deploy again restarts its expiry timer
+	return d.cfg.Worker.Expect(fn) // registering the deploy again restarts its expiry timer
 }
 
 // wrapUploadTimeout turns a read timeout into a clearer error.

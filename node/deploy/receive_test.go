@@ -25,7 +25,7 @@ func TestClientThatLeavesAfterItsUploadCancelsTheDeploy(t *testing.T) {
 	rev := &perigee.Revision{Bundle: digest.Sum(archive), Size: perigee.Bytes(len(archive))}
 	stored, canceled := make(chan error, 1), make(chan bool, 1)
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		stored <- (&Deployer{store: store}).storeUpload(r.Context(), rev, r.Body)
+		stored <- (&Deployer{cfg: Config{Store: store}}).storeUpload(r.Context(), rev, r.Body)
 		select {
 		case <-r.Context().Done():
 			canceled <- true

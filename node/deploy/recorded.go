@@ -49,7 +49,7 @@ func (d *Deployer) askRecorded(ctx context.Context, to perigee.NodeID, fn *perig
 	if err != nil {
 		return err
 	}
-	resp, err := d.controlTransport(to).RoundTrip(r)
+	resp, err := d.cfg.Control(to).RoundTrip(r)
 	if err != nil {
 		return err
 	}
@@ -62,9 +62,9 @@ func (d *Deployer) askRecorded(ctx context.Context, to perigee.NodeID, fn *perig
 
 func (d *Deployer) serveRecorded(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("function")
-	if !peercall.Await(r.Context(), d.gossip, recordsPollTimeout, func() bool {
-		_, _, ok := d.gossip.RevisionByID(name, perigee.RevisionID(r.PathValue("revision")))
-		return ok && len(d.gossip.Heads(name)) > 0
+	if !peercall.Await(r.Context(), d.cfg.Gossip, recordsPollTimeout, func() bool {
+		_, _, ok := d.cfg.Gossip.RevisionByID(name, perigee.RevisionID(r.PathValue("revision")))
+		return ok && len(d.cfg.Gossip.Heads(name)) > 0
 	}) {
 		http.Error(w, "the records have not arrived", http.StatusServiceUnavailable)
 	}

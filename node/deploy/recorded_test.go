@@ -38,7 +38,7 @@ func TestDeploySucceedsOnlyOnceAReplicaHasItsRecords(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			replica := &scriptedReplica{statuses: tt.statuses}
-			d := &Deployer{controlTransport: func(perigee.NodeID) http.RoundTripper { return replica }}
+			d := &Deployer{cfg: Config{Control: func(perigee.NodeID) http.RoundTripper { return replica }}}
 			fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: "0123456789ab"}}
 			err := d.awaitRecordsOnReplica(t.Context(), fn, "fra-1", nodes{"fra-1", "fra-2"}, tt.stored)
 			if tt.requests < 0 {

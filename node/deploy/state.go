@@ -17,31 +17,31 @@ import (
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.
 func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function, primary perigee.NodeID) error {
-	if !d.state.NeedsPrimary(&fn.Live.Manifest) {
+	if !d.cfg.State.NeedsPrimary(&fn.Live.Manifest) {
 		return nil
 	}
 
-	d.groups.KeepForDeploy(ctx, fn.Name)
-	if v := d.gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 || group.AwaitsRestore(v, fn.Name) {
+	d.cfg.Groups.KeepForDeploy(ctx, fn.Name)
+	if v := d.cfg.Gossip.View(); len(v.Desired.Primaries[fn.Name]) > 0 || group.AwaitsRestore(v, fn.Name) {
 		return nil
 	}
 	if primary == d.self {
-		return d.groups.Found(ctx, fn.Name)
+		return d.cfg.Groups.Found(ctx, fn.Name)
 	}
-	if _, err := peercall.Post(ctx, d.controlTransport(primary), "/state/found/"+fn.Name, nil); err != nil {
+	if _, err := peercall.Post(ctx, d.cfg.Control(primary), "/state/found/"+fn.Name, nil); err != nil {
 		return err
 	}
-	peercall.Await(ctx, d.gossip, replicaStateGossipTimeout, func() bool { return len(d.gossip.View().Desired.Primaries[fn.Name]) > 0 })
+	peercall.Await(ctx, d.cfg.Gossip, replicaStateGossipTimeout, func() bool { return len(d.cfg.Gossip.View().Desired.Primaries[fn.Name]) > 0 })
 	return nil
 }
 
 // prepareStateForProbe makes the state usable for the startup and the health check that are about to run on this node.
 func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Function) error {
-	v := d.gossip.View()
+	v := d.cfg.Gossip.View()
 	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" && !startsWithDatabase(&fn.Live.Manifest) {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
 	}
-	if group.KeyNamed(fn.Name).Allows(v, d.selfClaims) != nil {
+	if group.KeyNamed(fn.Name).Allows(v, d.cfg.Self) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
@@ -50,11 +50,11 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 // checkPlacementAllowsState explains why this node cannot reach a function's state during a deploy, and returns nil if it
 // can. The current rules hold until the deploy is recorded.
 func (d *Deployer) checkPlacementAllowsState(v *perigee.View, function string) error {
-	if rule, ok := group.MayHandle(v, function, d.selfClaims); !ok {
+	if rule, ok := group.MayHandle(v, function, d.cfg.Self); !ok {
 		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
 			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)
 	}
-	if h, _ := group.KeyNamed(function).Primary(v); h != nil && group.KeyNamed(function).Allows(v, d.selfClaims) != nil {
+	if h, _ := group.KeyNamed(function).Primary(v); h != nil && group.KeyNamed(function).Allows(v, d.cfg.Self) != nil {
 		return fmt.Errorf("the data of an earlier deploy of %s is on %s: deploy with a placement that allows that node, "+
 			"then move the function with `perigee placement set %[1]s`", function, h.Node)
 	}
@@ -83,13 +83,13 @@ func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string
 
 // uploadOrder returns the nodes to which a new revision is offered: this node if it is suitable, and then the nearest.
 func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
-	v, ids := d.gossip.View(), d.nodesForFirstUpload(fn, planned)
+	v, ids := d.cfg.Gossip.View(), d.nodesForFirstUpload(fn, planned)
 	if fn.Live.Manifest.RunsAtPrimary() && len(v.Desired.Primaries[fn.Name]) == 0 {
 		ids = nodesForNewPrimary(v, fn, ids)
 	}
-	ids = d.replicator.Nearest(ids)
+	ids = d.cfg.Worker.Nearest(ids)
 	if isLarge(fn.Live) {
-		sortByRegion(v, d.selfClaims.Region, ids)
+		sortByRegion(v, d.cfg.Self.Region, ids)
 	}
 	if slices.Contains(ids, d.self) {
 		ids = withFirst(ids, d.self)
@@ -98,7 +98,7 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	// majority is, but a distant primary would also slow down their reads.
 	if fn.Live.Manifest.KeepsState() && len(v.Desired.Primaries[fn.Name]) == 0 {
 		staysHere := slices.Contains(ids, d.self) && slices.Contains(planned, d.self)
-		ids = orderForNewPrimary(v, fn, ids, d.selfClaims.Region, staysHere)
+		ids = orderForNewPrimary(v, fn, ids, d.cfg.Self.Region, staysHere)
 	}
 	// The first node runs the release command, the health check and the canary, all of which may call other functions.
 	avoided := placement.AvoidedForCallees(fn, v, ids, "")
@@ -220,7 +220,7 @@ func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 // has state, it prefers nodes that can already reach the state: a change of placement takes effect only after the
 // check, and the state of a function that is not deployed is accessible only on its primary and standby.
 func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
-	v := d.gossip.View()
+	v := d.cfg.Gossip.View()
 	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State)+len(fn.Live.Manifest.SQL)+len(fn.Live.Manifest.Blobs) == 0 || (live != nil && live.Live.ID == fn.Live.ID) {
 		return planned
 	}

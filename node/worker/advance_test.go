@@ -10,7 +10,7 @@ import (
 
 func TestAdvanceReplicasNeedMoreRoomToStartThanToStay(t *testing.T) {
 	s := newSingle(t)
-	s.rep.disk.size.Store(int64(100 * perigee.GiB))
+	s.rep.cfg.Disk.size.Store(int64(100 * perigee.GiB))
 	for _, c := range []struct {
 		memory, disk perigee.Bytes
 		loaded       int
@@ -25,13 +25,13 @@ func TestAdvanceReplicasNeedMoreRoomToStartThanToStay(t *testing.T) {
 		{perigee.GiB, perigee.GiB, 1, false, false},
 		{0, 50 * perigee.GiB, 0, false, true},
 	} {
-		s.rep.disk.freeBytes = c.disk
+		s.rep.cfg.Disk.freeBytes = c.disk
 		if room := s.rep.roomForAdvanceReplicas(s.viewWithMemory(c.memory), c.loaded); (room > 0) != c.starts || (room >= 0) != c.stays {
 			t.Errorf("%+v: the room is %d", c, room)
 		}
 	}
 
-	s.rep.disk.freeBytes = 50 * perigee.GiB
+	s.rep.cfg.Disk.freeBytes = 50 * perigee.GiB
 	s.deploy(s.pack("a", wasmtest.Answer("a"), perigee.Policy{}))
 	if room := s.rep.roomForAdvanceReplicas(s.viewWithMemory(perigee.GiB), 48); room >= 0 {
 		t.Errorf("the memory of guests does not count: the room is %d", room)
@@ -57,7 +57,7 @@ func TestAdvanceReplicaLoadsAfterTheRolloutAndAllOtherLoads(t *testing.T) {
 
 	s.rep.initialLoadsDone = true
 	want("during the rollout", perigee.GiB, false)
-	s.rep.rollouts.snapshot.Store(&rolloutSet{view: view})
+	s.rep.cfg.Rollouts.snapshot.Store(&rolloutSet{view: view})
 	want("after the rollout", perigee.GiB, true)
 	want("without room", 0, false)
 	if s.rep.loadsInAdvance(view, fn, rev, perigee.Held, perigee.GiB) {

@@ -21,13 +21,13 @@ func (r *Replicator) publishStatus() {
 			stopped[id] = serverStartMillis
 		}
 	}
-	r.passes.forget(r.gossip.View(), warmth)
+	r.passes.forget(r.cfg.Gossip.View(), warmth)
 	r.unadvertisedRevisionCount = len(warmth) + len(r.passes) + 2*len(stopped) - gossip.MaxRevisions
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
-	canaries, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
-	r.gossip.SetRow(func(row *perigee.Row) {
+	canaries, splits := r.passes.addTo(r.cfg.Canaries.publishedStates()), r.splitMeter.reports()
+	r.cfg.Gossip.SetRow(func(row *perigee.Row) {
 		row.Revisions, row.Canaries, row.Splits, row.Stopped = warmth, canaries, splits, stopped
 	})
 }
@@ -63,5 +63,5 @@ func (r *Replicator) RowWorry() []string {
 	}
 	return []string{fmt.Sprintf("%s has %d revisions more than the %d that it can advertise, so other nodes cannot "+
 		"find the oldest ones here for a rollback: remove unused functions (perigee rm), or add nodes",
-		r.self().ID, r.unadvertisedRevisionCount, gossip.MaxRevisions)}
+		r.cfg.Self().ID, r.unadvertisedRevisionCount, gossip.MaxRevisions)}
 }

@@ -9,7 +9,7 @@ import (
 
 // StoreEngine makes sure that an engine is in the bundle store, so that a backup can include it.
 func (r *Replicator) StoreEngine(ctx context.Context, d perigee.Digest) error {
-	if err := r.storeEngine(ctx, d); err != nil || r.store.Has(d) {
+	if err := r.storeEngine(ctx, d); err != nil || r.cfg.Store.Has(d) {
 		return err
 	}
 	return r.fetchEngine(ctx, d)
@@ -18,9 +18,9 @@ func (r *Replicator) StoreEngine(ctx context.Context, d perigee.Digest) error {
 // HasFile reports whether this node can back up the bundle, the engine or an image layer of a revision.
 func (r *Replicator) HasFile(rev *perigee.Revision, d perigee.Digest) bool {
 	if d == rev.Bundle || d == rev.Manifest.Engine {
-		return r.store.Has(rev.Bundle)
+		return r.cfg.Store.Has(rev.Bundle)
 	}
-	return r.store.Layers.Has(d)
+	return r.cfg.Store.Layers.Has(d)
 }
 
 // OpenFile opens a file for which HasFile is true.
@@ -30,15 +30,15 @@ func (r *Replicator) OpenFile(ctx context.Context, rev *perigee.Revision, d peri
 		if layer.Digest != d {
 			continue
 		}
-		if err := r.store.CheckLayer(rev.Manifest.Name, layer); err != nil {
+		if err := r.cfg.Store.CheckLayer(rev.Manifest.Name, layer); err != nil {
 			return nil, 0, err
 		}
-		return r.store.Layers.Open(d)
+		return r.cfg.Store.Layers.Open(d)
 	}
 	if d != rev.Bundle {
 		if err := r.StoreEngine(ctx, d); err != nil {
 			return nil, 0, err
 		}
 	}
-	return r.store.Open(d)
+	return r.cfg.Store.Open(d)
 }

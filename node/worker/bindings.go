@@ -2,59 +2,27 @@ package worker
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
-	"github.com/perigee-edge/perigee/node/certs/domains"
-	"github.com/perigee-edge/perigee/node/worker/purge"
-	"github.com/perigee-edge/perigee/runtime/host/egress"
 	"github.com/perigee-edge/perigee/runtime/host/guestcache"
-	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
-	"github.com/perigee-edge/perigee/storage/blob"
-	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/sqldb"
-	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 )
 
 // bindings connects guests to their secrets, their storage and the network, whichever executor runs them.
 type bindings struct {
-	view           func() *perigee.View
-	groups         *group.Service
-	state          *kv.Service
-	secrets        *Secrets
-	sql            *sqldb.Service
-	blobs          *blob.Service
-	objectsFor     func(*perigee.Manifest) mailbox.Objects
-	openObjectLink func(function string)
-	files          *pagefile.Service
-	queueTransport func(*perigee.Revision, http.RoundTripper) http.RoundTripper
-	egress         *egress.Egress
-	purges         *purge.Service
-	domains        *domains.Service
-	guestCache     guestcache.Cache   // for the Cache API of source programs
-	rateLimiter    *ratelimit.Limiter // separate from the gateway's, whose keys a guest must not displace
+	cfg         Config
+	view        func() *perigee.View
+	guestCache  guestcache.Cache   // for the Cache API of source programs
+	rateLimiter *ratelimit.Limiter // separate from the gateway's, whose keys a guest must not displace
 }
 
 func newBindings(cfg Config) *bindings {
 	return &bindings{
-		view:           cfg.Gossip.View,
-		groups:         cfg.Groups,
-		state:          cfg.State,
-		secrets:        cfg.Secrets,
-		sql:            cfg.SQL,
-		blobs:          cfg.Blobs,
-		objectsFor:     cfg.Objects,
-		openObjectLink: cfg.OpenObjectLink,
-		files:          cfg.Files,
-		queueTransport: cfg.Messages,
-		egress:         cfg.Egress,
-		purges:         cfg.Purges,
-		domains:        cfg.Domains,
-		rateLimiter:    ratelimit.New(),
+		cfg:         cfg,
+		view:        cfg.Gossip.View,
+		rateLimiter: ratelimit.New(),
 	}
 }
 
@@ -65,7 +33,7 @@ func (bs *bindings) addEnvAndTransports(ctx context.Context, rev *perigee.Revisi
 	}
 	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
 	defer cancel()
-	if spec.Env, err = bs.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
+	if spec.Env, err = bs.cfg.Secrets.guestEnv(ctx, &rev.Manifest); err != nil {
 		return t, err
 	}
 	spec.Env = withVersionVariable(spec.Env, rev)
@@ -74,7 +42,7 @@ func (bs *bindings) addEnvAndTransports(ctx context.Context, rev *perigee.Revisi
 		owner := cacheOwner(rev)
 		spec.isCacheEmpty = func() bool { return bs.guestCache.IsEmpty(owner) }
 		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(rev)
-		if bs.objectsFor != nil {
+		if bs.cfg.Objects != nil {
 			spec.Objects = withObjectWrites(&rev.Manifest, bs.objectsOf(rev))
 		}
 		if spec.Dial != nil {

@@ -16,8 +16,8 @@ import (
 func (s *single) withRoom(room perigee.Bytes) {
 	fsys := &changingDisk{}
 	fsys.free.Store(int64(DefaultReserve + room))
-	s.rep.disk.Through(func(vfs.FS) vfs.FS { return fsys })
-	s.rep.disk.Look()
+	s.rep.cfg.Disk.Through(func(vfs.FS) vfs.FS { return fsys })
+	s.rep.cfg.Disk.Look()
 }
 
 func largeRevision(name string, size perigee.Bytes) *perigee.Revision {
@@ -27,15 +27,15 @@ func largeRevision(name string, size perigee.Bytes) *perigee.Revision {
 func TestRefusedBundleAffectsOnlyThePlacementOfLargeBundles(t *testing.T) {
 	s := newSingle(t)
 	var announced perigee.Bytes
-	s.rep.disk.NotifyBundleRoom(func(room perigee.Bytes) { announced = room })
+	s.rep.cfg.Disk.NotifyBundleRoom(func(room perigee.Bytes) { announced = room })
 	s.withRoom(50 * perigee.MiB)
-	needBefore, _ := s.rep.disk.Shortage()
+	needBefore, _ := s.rep.cfg.Disk.Shortage()
 
 	err := s.rep.Room(largeRevision("www", 100*perigee.MiB))
-	member.WantErr(t, "a large bundle", err, string(s.rep.self().ID), "needs 100MiB", "50MiB is free")
-	s.rep.disk.Look()
-	if need, _ := s.rep.disk.Shortage(); need != needBefore || s.rep.disk.Full() != nil || announced != 50*perigee.MiB {
-		t.Errorf("the shortage went from %d to %d, the disk says %v, and the node announces %s", needBefore, need, s.rep.disk.Full(), announced)
+	member.WantErr(t, "a large bundle", err, string(s.rep.cfg.Self().ID), "needs 100MiB", "50MiB is free")
+	s.rep.cfg.Disk.Look()
+	if need, _ := s.rep.cfg.Disk.Shortage(); need != needBefore || s.rep.cfg.Disk.Full() != nil || announced != 50*perigee.MiB {
+		t.Errorf("the shortage went from %d to %d, the disk says %v, and the node announces %s", needBefore, need, s.rep.cfg.Disk.Full(), announced)
 	}
 	if err := s.rep.Room(largeRevision("fix", 2*perigee.KiB)); err != nil {
 		t.Errorf("a small bundle: %v", err)
@@ -51,7 +51,7 @@ func TestRefusedBundleIsNotAdvertisedAsAFullDisk(t *testing.T) {
 	s := newSingle(t)
 	expect := func(when string, wantFull bool, wantRoom perigee.Bytes) {
 		t.Helper()
-		if full, room := s.rep.disk.Advertised(); full != wantFull || room != wantRoom {
+		if full, room := s.rep.cfg.Disk.Advertised(); full != wantFull || room != wantRoom {
 			t.Errorf("%s: full is %t, and the room is %s", when, full, room)
 		}
 	}
@@ -60,7 +60,7 @@ func TestRefusedBundleIsNotAdvertisedAsAFullDisk(t *testing.T) {
 	expect("before a refusal", false, 0)
 
 	member.WantErr(t, "a large bundle", s.rep.Room(largeRevision("www", 100*perigee.MiB)), "needs 100MiB")
-	s.rep.disk.Look()
+	s.rep.cfg.Disk.Look()
 	expect("after a refusal", false, 50*perigee.MiB)
 
 	s.withRoom(-perigee.MiB)

@@ -34,7 +34,7 @@ const (
 // OfferUpload returns where the upload of a revision's bundle continues, and the bases from which it can copy. The offer
 // is empty if the deploy has to carry the bundle.
 func (r *Replicator) OfferUpload(ctx context.Context, rev *perigee.Revision) (admin.UploadOffer, error) {
-	offer := admin.UploadOffer{Node: r.self().ID}
+	offer := admin.UploadOffer{Node: r.cfg.Self().ID}
 	upload, unlock, err := r.lockUpload(ctx, rev)
 	if err != nil {
 		return offer, err
@@ -43,7 +43,7 @@ func (r *Replicator) OfferUpload(ctx context.Context, rev *perigee.Revision) (ad
 
 	// Many builds differ each time, so an upload of another bundle is useful too.
 	var earlier bundle.UploadInfo
-	uploads, err := r.store.Uploads()
+	uploads, err := r.cfg.Store.Uploads()
 	if err != nil {
 		return offer, err
 	}
@@ -56,7 +56,7 @@ func (r *Replicator) OfferUpload(ctx context.Context, rev *perigee.Revision) (ad
 	}
 
 	// The upload and the bundle exist side by side until the deploy is recorded.
-	spare := perigee.Bytes(r.disk.Room()) - (2*rev.Size - perigee.Bytes(offer.Offset))
+	spare := perigee.Bytes(r.cfg.Disk.Room()) - (2*rev.Size - perigee.Bytes(offer.Offset))
 	if spare < 0 {
 		return admin.UploadOffer{}, nil
 	}
@@ -105,11 +105,11 @@ func (r *Replicator) obtainBase(ctx context.Context, rev *perigee.Revision, spar
 // openBase opens a base if the author of rev may read it.
 func (r *Replicator) openBase(rev *perigee.Revision, base perigee.Digest) (vfs.File, error) {
 	inScope := slices.ContainsFunc(r.baseCandidates(rev), func(c *perigee.Revision) bool { return c.Bundle == base })
-	if inScope && r.store.Has(base) {
-		return r.store.OpenUnverified(base)
+	if inScope && r.cfg.Store.Has(base) {
+		return r.cfg.Store.OpenUnverified(base)
 	}
 
-	file, err := r.store.OpenUpload(r.uploadOf(rev, base))
+	file, err := r.cfg.Store.OpenUpload(r.uploadOf(rev, base))
 	if vfs.NotExist(err) {
 		return nil, fmt.Errorf("bundle %s is not available to key %s as a base", base.Short(), rev.Author)
 	}
@@ -152,7 +152,7 @@ func (r *Replicator) TakeUpload(ctx context.Context, rev *perigee.Revision, offs
 	defer rebuilt.Close()
 
 	// Without the check, an upload could write to its deleted file for hours.
-	return r.store.AppendUpload(ctx, upload, offset, flow.CheckedReader(rebuilt, func() error { return r.checkUploadNeeded(upload) }))
+	return r.cfg.Store.AppendUpload(ctx, upload, offset, flow.CheckedReader(rebuilt, func() error { return r.checkUploadNeeded(upload) }))
 }
 
 // CommitUpload stores the bundle that the author of rev has uploaded. The caller protects it with Use.
@@ -162,7 +162,7 @@ func (r *Replicator) CommitUpload(ctx context.Context, rev *perigee.Revision) er
 		return err
 	}
 	defer unlock()
-	return r.store.CommitUpload(ctx, upload, int64(rev.Size))
+	return r.cfg.Store.CommitUpload(ctx, upload, int64(rev.Size))
 }
 
 // lockUpload waits until no other request uses the upload of rev. A request whose client has vanished ends when it stalls.
@@ -188,7 +188,7 @@ func (r *Replicator) uploadOf(rev *perigee.Revision, d perigee.Digest) bundle.Up
 // uploadHead changes with each deploy, removal or new placement of a function. That ends the function's uploads, so none
 // stays on a node that new hard rules exclude.
 func (r *Replicator) uploadHead(function string) string {
-	head := liveDeployRecordDigest(r.gossip.View(), function)
+	head := liveDeployRecordDigest(r.cfg.Gossip.View(), function)
 	return hex.EncodeToString(head[:8])
 }
 
@@ -197,14 +197,14 @@ func (r *Replicator) checkUploadNeeded(u bundle.Upload) error {
 	if u.Head != r.uploadHead(u.Function) {
 		return fmt.Errorf("%s was changed during the upload", u.Function)
 	}
-	return r.disk.Full()
+	return r.cfg.Disk.Full()
 }
 
 // pruneUploads deletes obsolete uploads until ctx is canceled.
 func (r *Replicator) pruneUploads(ctx context.Context) {
 	needed := func(u bundle.UploadInfo) bool { return r.checkUploadNeeded(u.Upload) == nil }
 	for backoff.Sleep(ctx, uploadPruneInterval) {
-		if err := r.store.PruneUploads(time.Now(), needed); err != nil {
+		if err := r.cfg.Store.PruneUploads(time.Now(), needed); err != nil {
 			r.log.Warn("failed to delete unfinished uploads", "err", err)
 		}
 	}
@@ -219,7 +219,7 @@ func (r *Replicator) DropAbandonedUploads() (pending bool) {
 
 // dropIdleUploads deletes the uploads that no request is using, and that have not been written for some time.
 func (r *Replicator) dropIdleUploads(idle time.Duration) {
-	err := r.store.PruneUploads(time.Now(), func(u bundle.UploadInfo) bool {
+	err := r.cfg.Store.PruneUploads(time.Now(), func(u bundle.UploadInfo) bool {
 		_, inUse := r.lockedUploads.Load(u.Upload)
 		return inUse || time.Since(u.Modified) < idle
 	})

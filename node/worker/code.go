@@ -24,7 +24,7 @@ func (r *Replicator) deleteUnusedCode(now time.Time) {
 		return
 	}
 
-	p := r.pruningExcept(r.store.Has)
+	p := r.pruningExcept(r.cfg.Store.Has)
 	r.wasm.ForgetBundles(p)
 
 	isNeeded := p.Keep
@@ -59,14 +59,14 @@ func (r *Replicator) freeCode(size perigee.Bytes, rollbacksStay bool) (freed per
 
 // bundlesWithCode returns the bundles and engines of the stored revisions that serve, and optionally of all known ones.
 func (r *Replicator) bundlesWithCode(withRollbacks bool) map[perigee.Digest]bool {
-	view, needed := r.gossip.View(), map[perigee.Digest]bool{}
+	view, needed := r.cfg.Gossip.View(), map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
-		rollout := r.rollouts.Of(view, fn)
+		rollout := r.cfg.Rollouts.Of(view, fn)
 		for _, rev := range revisionsOf(fn) {
 			isFallback := rollout != nil && rev.ID == rollout.Before
 			isCandidate := fn.Split != nil && rev.ID == fn.Split.Candidate.ID
 			serves := rev.ID == fn.Live.ID || isFallback || isCandidate
-			if (serves || withRollbacks) && r.store.Has(rev.Bundle) {
+			if (serves || withRollbacks) && r.cfg.Store.Has(rev.Bundle) {
 				needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
 			}
 		}
@@ -90,7 +90,7 @@ func (r *Replicator) pruningExcept(keep func(perigee.Digest) bool) runtime.Pruni
 }
 
 func (r *Replicator) pruneCode(p runtime.Pruning) perigee.Bytes {
-	if r.ownsCode == nil || !r.ownsCode() {
+	if r.cfg.OwnsCode == nil || !r.cfg.OwnsCode() {
 		return 0
 	}
 

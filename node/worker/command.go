@@ -38,7 +38,7 @@ func (l *Local) RunCommand(ctx context.Context, job *commands.Job, args []string
 	if err := r.Fetch(ctx, rev, ""); err != nil {
 		return 0, err
 	}
-	b, err := r.store.Load(rev.Bundle)
+	b, err := r.cfg.Store.Load(rev.Bundle)
 	if err == nil {
 		err = b.CheckContainer(&rev.Manifest)
 	}
@@ -73,7 +73,7 @@ func (l *Local) RunCommand(ctx context.Context, job *commands.Job, args []string
 		meter := requestUsage{
 			table:    l.usage,
 			spending: spending,
-			key:      ownUsageKey(rev, r.self().Region),
+			key:      ownUsageKey(rev, r.cfg.Self().Region),
 		}
 		meter.recordUsage(used, usage.Counts{})
 	}

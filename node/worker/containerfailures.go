@@ -12,11 +12,11 @@ type ContainerFailure = process.Failure
 
 // ContainerFailures returns the recent failures of the revisions that serve clients, including failures to load them.
 func (r *Replicator) ContainerFailures() []ContainerFailure {
-	return r.containerFailuresAt(r.gossip.View())
+	return r.containerFailuresAt(r.cfg.Gossip.View())
 }
 
 func (r *Replicator) containerFailuresAt(view *perigee.View) []ContainerFailure {
-	plans := r.plans.At(view)
+	plans := r.cfg.Plans.At(view)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failures := slices.DeleteFunc(r.containers.Failures(), func(f ContainerFailure) bool {
@@ -29,11 +29,11 @@ func (r *Replicator) containerFailuresAt(view *perigee.View) []ContainerFailure 
 			continue
 		}
 
-		isPlanned := Wanted(plans.Plan(fn), r.self().ID) > perigee.Absent
+		isPlanned := Wanted(plans.Plan(fn), r.cfg.Self().ID) > perigee.Absent
 		if !isPlanned && r.isAdvanceReplica(plans, fn) {
 			continue // nothing depends on it
 		}
-		if !isPlanned && !r.store.HasRevision(fn.Live) {
+		if !isPlanned && !r.cfg.Store.HasRevision(fn.Live) {
 			continue // the download is no longer needed, so no retry will clear its error
 		}
 		f := ContainerFailure{
@@ -54,7 +54,7 @@ func (r *Replicator) containerFailuresAt(view *perigee.View) []ContainerFailure 
 func (r *Replicator) failCrashedCanaries() {
 	for _, f := range r.containers.Failures() {
 		if f.Crashed {
-			r.canaries.recordCrash(f.Revision, f.Reason)
+			r.cfg.Canaries.recordCrash(f.Revision, f.Reason)
 		}
 	}
 }

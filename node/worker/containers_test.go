@@ -39,7 +39,7 @@ func TestFailedDownloadOfUnplannedContainerIsNotReported(t *testing.T) {
 func TestFailedLoadOnAnAdvanceReplicaIsReportedOnlyIfThatIsPlanned(t *testing.T) {
 	s := newSingle(t)
 	view := *s.Gossip.View()
-	self := *view.Observed.Nodes[s.rep.self().ID]
+	self := *view.Observed.Nodes[s.rep.cfg.Self().ID]
 	self.Containers = perigee.ContainerSupport{Arch: "amd64", Workerd: "1"}
 
 	observed := *view.Observed
@@ -64,7 +64,7 @@ func TestFailedLoadOnAnAdvanceReplicaIsReportedOnlyIfThatIsPlanned(t *testing.T)
 	view.Observed = &observed
 	view.Desired = perigee.NewDesired(perigee.Desired{Regions: view.Desired.Regions, Functions: functions})
 
-	failures, plans := s.rep.containerFailuresAt(&view), s.rep.plans.At(&view)
+	failures, plans := s.rep.containerFailuresAt(&view), s.rep.cfg.Plans.At(&view)
 	seen := map[bool]bool{}
 	for name, fn := range functions {
 		if !s.rep.isAdvanceReplica(plans, fn) {

@@ -46,7 +46,7 @@ func dormantContainers(view *perigee.View, table *usage.Table, now time.Time) ma
 
 // takeDormant reports whether this is the first load of a dormant revision that has passed its canary run.
 func (r *Replicator) takeDormant(id perigee.RevisionID) bool {
-	state, _ := r.canaries.state(id)
+	state, _ := r.cfg.Canaries.state(id)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	defer delete(r.dormant, id)
@@ -85,7 +85,7 @@ func (r *Replicator) pinContainers(serving map[*perigee.Function]placement.Plan)
 		if !fn.Live.Manifest.NeedsSandbox() || !keepsRunning(fn) {
 			continue
 		}
-		pinned[fn.Live.ID] = plan.Warm[r.self().ID]
+		pinned[fn.Live.ID] = plan.Warm[r.cfg.Self().ID]
 		if isSingle(&fn.Live.Manifest) {
 			pinned[fn.Live.ID] = r.leases.leads(fn.Name)
 		}
@@ -101,7 +101,7 @@ type wakeCall struct {
 
 // Wake implements edgeproxy.Config.Wake.
 func (r *Replicator) Wake(node perigee.NodeID, id perigee.RevisionID) {
-	if node == r.self().ID {
+	if node == r.cfg.Self().ID {
 		r.containers.Wake(id)
 		return
 	}
@@ -120,7 +120,7 @@ func (r *Replicator) remind(node perigee.NodeID, path string) {
 		defer r.wakeCalls.Delete(call)
 		ctx, cancel := context.WithTimeout(r.lifetimeCtx, wakeInterval)
 		defer cancel()
-		if _, err := peercall.Post(ctx, r.controlTransport(node), path, nil); err != nil {
+		if _, err := peercall.Post(ctx, r.cfg.Control(node), path, nil); err != nil {
 			r.log.Debug("failed to ask a peer to start a function", "peer", node, "path", path, "err", err)
 		}
 		backoff.Sleep(ctx, wakeInterval)

@@ -40,7 +40,7 @@ func (r *Replicator) keepEngine(ctx context.Context, d perigee.Digest) error {
 	defer r.Use(d)()
 	e := engine.Find(d)
 	switch {
-	case r.store.Has(d):
+	case r.cfg.Store.Has(d):
 	case e == nil:
 		return r.fetchEngine(ctx, d)
 	case r.tryAddBackgroundTask():
@@ -64,7 +64,7 @@ func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, 
 	if err := r.keepEngine(ctx, d); err != nil {
 		return nil, err
 	}
-	in, _, err := r.store.Open(d)
+	in, _, err := r.cfg.Store.Open(d)
 	if err != nil {
 		return nil, err
 	}
@@ -75,19 +75,19 @@ func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, 
 // storeEngine copies an embedded or locally installed engine into the store so that peers can download it.
 func (r *Replicator) storeEngine(ctx context.Context, d perigee.Digest) error {
 	e := engine.Find(d)
-	if e == nil || r.store.Has(d) {
+	if e == nil || r.cfg.Store.Has(d) {
 		return nil
 	}
 	b, err := e.Component()
 	if err != nil {
 		return err
 	}
-	return r.store.Put(ctx, d, int64(len(b)), bytes.NewReader(b))
+	return r.cfg.Store.Put(ctx, d, int64(len(b)), bytes.NewReader(b))
 }
 
 // HasEngine reports whether an engine is on this node, or on another that is up.
 func (r *Replicator) HasEngine(ctx context.Context, d perigee.Digest) bool {
-	return engine.Find(d) != nil || r.store.Has(d) || r.tryPeers(func(id perigee.NodeID) error {
+	return engine.Find(d) != nil || r.cfg.Store.Has(d) || r.tryPeers(func(id perigee.NodeID) error {
 		resp, err := r.requestEngine(ctx, http.MethodHead, d, id)
 		if err == nil {
 			resp.Body.Close()
@@ -103,7 +103,7 @@ func (r *Replicator) TakeEngine(ctx context.Context, d perigee.Digest, size int6
 	}
 	release := r.Use(d)
 	defer time.AfterFunc(DeployTime, release) // the upload itself may take longer than DeployTime
-	return r.store.Put(ctx, d, size, in)
+	return r.cfg.Store.Put(ctx, d, size, in)
 }
 
 // fetchEngine gets an engine from the nearest peer that has it.
@@ -118,8 +118,8 @@ func (r *Replicator) fetchEngine(ctx context.Context, d perigee.Digest) error {
 // tryPeers calls ask for each running peer, nearest first, until one call succeeds.
 func (r *Replicator) tryPeers(ask func(perigee.NodeID) error) error {
 	var peers []perigee.NodeID
-	for id, p := range r.gossip.View().Observed.Nodes {
-		if id != r.self().ID && p.State == perigee.NodeAlive {
+	for id, p := range r.cfg.Gossip.View().Observed.Nodes {
+		if id != r.cfg.Self().ID && p.State == perigee.NodeAlive {
 			peers = append(peers, id)
 		}
 	}
@@ -144,7 +144,7 @@ func (r *Replicator) fetchEngineFrom(ctx context.Context, d perigee.Digest, id p
 		return err
 	}
 	defer resp.Body.Close()
-	return r.store.Put(ctx, d, resp.ContentLength, io.LimitReader(idleTimerReader{resp.Body, alarm}, resp.ContentLength))
+	return r.cfg.Store.Put(ctx, d, resp.ContentLength, io.LimitReader(idleTimerReader{resp.Body, alarm}, resp.ContentLength))
 }
 
 func (r *Replicator) requestEngine(ctx context.Context, method string, d perigee.Digest, id perigee.NodeID) (*http.Response, error) {
@@ -152,7 +152,7 @@ func (r *Replicator) requestEngine(ctx context.Context, method string, d perigee
 	if err != nil {
 		return nil, err
 	}
-	resp, err := r.controlTransport(id).RoundTrip(req)
+	resp, err := r.cfg.Control(id).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}

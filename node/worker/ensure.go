@@ -68,8 +68,8 @@ func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perig
 
 // loadOnDemand loads a live revision for a waiting request. Failures are cached so that repeated requests fail cheaply.
 func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) error {
-	view := r.gossip.View()
-	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
+	view := r.cfg.Gossip.View()
+	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.cfg.Self(), view.Desired.Regions); !ok {
 		return errors.New(rule)
 	}
 	r.mu.Lock()
@@ -163,19 +163,19 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	}
 	defer r.UseRevision(rev)() // keeps garbage collection away from its bundle and layers
 
-	view := r.gossip.View()
+	view := r.cfg.Gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 
 	// A live revision that has passed its canary run on other nodes needs none here.
 	proven := func() bool {
-		return fn != nil && fn.Live.ID == rev.ID && r.rollouts.canaryPassedOnOtherNodes(view, fn, r.self().ID)
+		return fn != nil && fn.Live.ID == rev.ID && r.cfg.Rollouts.canaryPassedOnOtherNodes(view, fn, r.cfg.Self().ID)
 	}
-	if err := r.canaries.register(rev.ID, proven); err != nil {
+	if err := r.cfg.Canaries.register(rev.ID, proven); err != nil {
 		return err
 	}
 
 	if err := r.checkNodeSupportsRuntime(rev); err != nil {
-		if to != perigee.Held || !r.store.HasRevision(rev) {
+		if to != perigee.Held || !r.cfg.Store.HasRevision(rev) {
 			return err
 		}
 		r.holdForPeers(rev) // this may be the only copy, for example after a restore
@@ -251,7 +251,7 @@ func (r *Replicator) LastError(id perigee.RevisionID) error {
 // load compiles a stored revision and, if the target state is Warm, loads it.
 func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee.Warmth) error {
 	name := rev.Manifest.Name
-	values := secretVersions(r.gossip.View().Desired, &rev.Manifest)
+	values := secretVersions(r.cfg.Gossip.View().Desired, &rev.Manifest)
 	old := r.lookup(rev.ID)
 	staysWarm := old != nil && old.replicaState == perigee.Warm && to == perigee.Warm
 	reloadsSecrets := staysWarm && old.secretVersions != values
@@ -260,7 +260,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 
 	start := time.Now()
-	b, err := r.store.Load(rev.Bundle)
+	b, err := r.cfg.Store.Load(rev.Bundle)
 	if err == nil {
 		err = b.CheckContainer(&rev.Manifest) // a container's bundle must have been packed for this function and its images
 	}
@@ -269,18 +269,18 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	if b.Source != nil { // after an upgrade, the revision's engine may no longer be embedded
 		if err := r.keepEngine(ctx, rev.Manifest.Engine); err != nil {
-			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
+			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.cfg.Self().ID, err)
 		}
 	}
 
 	spec := r.newSpec(rev, b)
-	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.CanaryNone { // otherwise loading compiles it
+	if state, _ := r.cfg.Canaries.state(rev.ID); to == perigee.Held || state != perigee.CanaryNone { // otherwise loading compiles it
 		if err := r.executorOf(rev).Prepare(ctx, spec); err != nil {
-			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
+			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.cfg.Self().ID, err)
 		}
 	}
 
-	r.bindings.secrets.FetchKeys(ctx, &rev.Manifest)
+	r.cfg.Secrets.FetchKeys(ctx, &rev.Manifest)
 
 	h := &localRevision{rev: rev, replicaState: to, secretVersions: values}
 	if old != nil {
@@ -300,7 +300,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 
 	if to == perigee.Warm {
 		if h.transports, err = r.bindings.addEnvAndTransports(ctx, rev, b, spec); err != nil {
-			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
+			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.cfg.Self().ID, err)
 		}
 		if err := h.transports.staticFiles.skippedRules(); err != nil {
 			r.log.Warn("skipped invalid rules of a site", "function", name, "revision", rev.ID, "err", err)
@@ -309,15 +309,15 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		// A container that was idle before a restart is loaded without an instance, so that not all start at once.
 		// CanaryNone means that the canary run has passed. Such a proven revision on V8 is also loaded without an instance if
 		// the node lacks the memory or the sandbox service for one.
-		canary, _ := r.canaries.state(rev.ID)
+		canary, _ := r.cfg.Canaries.state(rev.ID)
 		spec.lazy, spec.proven = r.takeDormant(rev.ID), canary == perigee.CanaryNone
-		spec.inAdvance = spec.proven && r.isAdvanceReplica(r.plans.At(r.gossip.View()), r.gossip.View().Desired.Functions[name])
+		spec.inAdvance = spec.proven && r.isAdvanceReplica(r.cfg.Plans.At(r.cfg.Gossip.View()), r.cfg.Gossip.View().Desired.Functions[name])
 		load := r.loadAsCanary
 		if reloadsSecrets {
 			load = r.executorOf(rev).Reload
 		}
 		if err := load(ctx, spec); err != nil {
-			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
+			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.cfg.Self().ID, err)
 		}
 	}
 
@@ -327,7 +327,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		r.revisions.set(rev.ID, h)
 		r.log.Info("revision available", "function", name, "revision", rev.ID, "warmth", to.String(), "dur", time.Since(start))
 	}
-	if to == perigee.Warm && r.canaries.probePending(rev.ID) && !r.stopped {
+	if to == perigee.Warm && r.cfg.Canaries.probePending(rev.ID) && !r.stopped {
 		r.goroutines.Go(func() { r.probe(rev, h) })
 	}
 	return nil
@@ -364,27 +364,27 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 // peers before any of the revision's code executes.
 func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
 	rev := spec.rev
-	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
+	fn := r.cfg.Gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || (fn.Live.ID == rev.ID && len(fn.Kept) == 0)
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
 	isRecorded := func() bool { return fn != nil && (fn.Live.ID == rev.ID || r.isSplitCandidate(rev)) }
 
 	// A recorded revision was probed during its deploy. A server's standby must not run the startup for another probe.
 	needsProbe := (rev.Manifest.Health != "" && !manifest.IsServer(&rev.Manifest)) || !isRecorded()
-	if err := r.canaries.begin(rev.ID, first, needsProbe, forced); err != nil {
+	if err := r.cfg.Canaries.begin(rev.ID, first, needsProbe, forced); err != nil {
 		return err
 	}
 
-	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && !r.disposable && len(r.gossip.View().Observed.Nodes) > 1 {
+	if state, _ := r.cfg.Canaries.state(rev.ID); state == perigee.Trying && !r.cfg.Disposable && len(r.cfg.Gossip.View().Observed.Nodes) > 1 {
 		r.publishStatus()
 		backoff.Sleep(ctx, HeadStart)
 	}
 
 	err := r.executorOf(rev).Load(ctx, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {
-		r.canaries.fail(rev.ID, err.Error())
+		r.cfg.Canaries.fail(rev.ID, err.Error())
 	}
-	r.canaries.markLoaded(rev.ID, err)
+	r.cfg.Canaries.markLoaded(rev.ID, err)
 	return err
 }
 
@@ -393,7 +393,7 @@ func (r *Replicator) Room(rev *perigee.Revision) error {
 	if err := r.roomForLayers(&rev.Manifest); err != nil {
 		return err
 	}
-	if r.store.Has(rev.Bundle) {
+	if r.cfg.Store.Has(rev.Bundle) {
 		return nil
 	}
 	return r.roomForBundle(rev.Size)
@@ -402,8 +402,8 @@ func (r *Replicator) Room(rev *perigee.Revision) error {
 // Replicas lists the peers that advertise a revision, nearest first.
 func (r *Replicator) Replicas(id perigee.RevisionID) []perigee.NodeID {
 	var out []perigee.NodeID
-	self := r.self().ID
-	for node, p := range r.gossip.View().Observed.Nodes {
+	self := r.cfg.Self().ID
+	for node, p := range r.cfg.Gossip.View().Observed.Nodes {
 		isUp := p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect
 		if node != self && p.Revisions[id] >= perigee.Held && isUp {
 			out = append(out, node)
@@ -417,7 +417,7 @@ func (r *Replicator) Nearest(ids []perigee.NodeID) []perigee.NodeID {
 	distance := map[perigee.NodeID]time.Duration{}
 	for _, id := range ids {
 		distance[id] = time.Hour
-		if d, ok := r.rtt(id); ok {
+		if d, ok := r.cfg.RTT(id); ok {
 			distance[id] = d
 		}
 	}

@@ -17,11 +17,11 @@ type fencedObjects struct {
 
 // objectsOf returns the objects that a revision may call, or nil.
 func (bs *bindings) objectsOf(rev *perigee.Revision) mailbox.Objects {
-	objects := bs.objectsFor(&rev.Manifest)
+	objects := bs.cfg.Objects(&rev.Manifest)
 	if objects == nil {
 		return nil
 	}
-	return fencedObjects{objects, bs.groups, rev}
+	return fencedObjects{objects, bs.cfg.Groups, rev}
 }
 
 // Find implements mailbox.Objects.

@@ -79,22 +79,22 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 	if err := r.fetchLayers(ctx, rev, from); err != nil {
 		return err
 	}
-	if r.store.Has(rev.Bundle) {
+	if r.cfg.Store.Has(rev.Bundle) {
 		return nil
 	}
-	view := r.gossip.View()
-	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
-		return fmt.Errorf("fetch the bundle of %s %s: node %s may not hold it: %s", rev.Manifest.Name, rev.ID, r.self().ID, rule)
+	view := r.cfg.Gossip.View()
+	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.cfg.Self(), view.Desired.Regions); !ok {
+		return fmt.Errorf("fetch the bundle of %s %s: node %s may not hold it: %s", rev.Manifest.Name, rev.ID, r.cfg.Self().ID, rule)
 	}
 	if err := r.Room(rev); err != nil {
 		return fmt.Errorf("fetch the bundle of %s %s: %w", rev.Manifest.Name, rev.ID, err)
 	}
 	_, err, _ := r.downloadGroup.Do(rev.Bundle.String(), func() (any, error) {
-		if r.store.Has(rev.Bundle) {
+		if r.cfg.Store.Has(rev.Bundle) {
 			return nil, nil
 		}
 		err := r.fetchBundle(ctx, rev, from)
-		r.metrics.countDownload(err)
+		r.cfg.Metrics.countDownload(err)
 		return nil, err
 	})
 	if err != nil {
@@ -104,16 +104,16 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 }
 
 func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, layer *perigee.Layer, from perigee.NodeID) error {
-	store, d, size := r.store, rev.Bundle, rev.Size
+	store, d, size := r.cfg.Store, rev.Bundle, rev.Size
 	if layer != nil {
-		store, d, size = r.store.Layers, layer.Digest, layer.Size
+		store, d, size = r.cfg.Store.Layers, layer.Digest, layer.Size
 	}
 	into, err := store.Partial(d, int64(size))
 	if err != nil {
 		return err
 	}
 	defer into.Close()
-	self := r.self()
+	self := r.cfg.Self()
 	f := &bundleDownload{
 		replicator:           r,
 		rev:                  rev,
@@ -203,7 +203,7 @@ func (f *bundleDownload) sourceErrors() error {
 
 // findSources adds sources: peers that advertise the revision and planned replicas that are also downloading it.
 func (f *bundleDownload) findSources(now time.Time) {
-	view := f.replicator.gossip.View()
+	view := f.replicator.cfg.Gossip.View()
 	replicas := f.replicator.Replicas(f.rev.ID)
 	if f.preferredSource != "" && !slices.Contains(replicas, f.preferredSource) {
 		replicas = append([]perigee.NodeID{f.preferredSource}, replicas...)
@@ -217,10 +217,10 @@ func (f *bundleDownload) findSources(now time.Time) {
 		return
 	}
 
-	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Replicas), func(id perigee.NodeID) bool {
+	others := slices.DeleteFunc(slices.Clone(f.replicator.cfg.Plans.At(view).Plan(fn).Replicas), func(id perigee.NodeID) bool {
 		p := view.Observed.Nodes[id]
 		isAlive := p != nil && p.State == perigee.NodeAlive
-		return id == f.replicator.self().ID || slices.Contains(replicas, id) || !isAlive
+		return id == f.replicator.cfg.Self().ID || slices.Contains(replicas, id) || !isAlive
 	})
 	others = f.replicator.Nearest(others)
 	for _, id := range others[:min(len(others), maxSourcesWithPartialBundle)] {
@@ -233,8 +233,8 @@ func (f *bundleDownload) addSource(id perigee.NodeID, complete bool, now time.Ti
 		return
 	}
 	src := transfer.Source{ID: id, Complete: complete}
-	src.RTT, _ = f.replicator.rtt(id)
-	if p := f.replicator.gossip.View().Observed.Nodes[id]; p != nil {
+	src.RTT, _ = f.replicator.cfg.RTT(id)
+	if p := f.replicator.cfg.Gossip.View().Observed.Nodes[id]; p != nil {
 		src.Region = p.Region
 	}
 	if f.sliceScheduler.AddSource(src) && !complete {
@@ -265,7 +265,7 @@ func (f *bundleDownload) get(ctx context.Context, from perigee.NodeID, path stri
 	if err != nil {
 		return nil, err
 	}
-	return f.replicator.controlTransport(from).RoundTrip(req)
+	return f.replicator.cfg.Control(from).RoundTrip(req)
 }
 
 // watchSource tracks the slices of a peer that is still downloading the bundle.
@@ -325,7 +325,7 @@ func (f *bundleDownload) startRequest(a transfer.SliceRequest) {
 		if f.ctx.Err() != nil && outcome != sliceOutcomeOK {
 			return
 		}
-		f.replicator.metrics.slices.WithLabelValues(outcome).Inc()
+		f.replicator.cfg.Metrics.slices.WithLabelValues(outcome).Inc()
 		f.queueCallback(func() { f.handleSliceOutcome(a, outcome, err) })
 	})
 }

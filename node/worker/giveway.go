@@ -74,7 +74,7 @@ func (r *Replicator) idleAdvanceReplicasLocked() (list []*localRevision) {
 		switch {
 		case h != nil && r.loadOf(id, h).InFlight == 0:
 			list = append(list, h)
-		case h == nil && !r.replicationInProgress[id] && r.store.Has(rev.Bundle): // it is left from before a restart
+		case h == nil && !r.replicationInProgress[id] && r.cfg.Store.Has(rev.Bundle): // it is left from before a restart
 			list = append(list, &localRevision{rev: rev, replicaState: perigee.Absent})
 		}
 	}
@@ -100,7 +100,7 @@ func (r *Replicator) deleteBundlesLocked(dropped []*perigee.Revision) {
 		if shared[rev.Bundle] || r.bundleRefCounts[rev.Bundle] > 0 {
 			continue
 		}
-		if err := r.store.Delete(rev.Bundle); err != nil {
+		if err := r.cfg.Store.Delete(rev.Bundle); err != nil {
 			r.log.Warn("failed to delete a bundle", "digest", rev.Bundle, "err", err)
 		}
 	}

@@ -22,7 +22,7 @@ const (
 
 // postponeIdleLoads is called at the start. The new process of an upgrade serves nothing until it has loaded all functions.
 func (r *Replicator) postponeIdleLoads() {
-	if len(r.gossip.View().Desired.Functions) >= manyFunctions && !r.groups.Upgrading() {
+	if len(r.cfg.Gossip.View().Desired.Functions) >= manyFunctions && !r.cfg.Groups.Upgrading() {
 		r.backgroundLoads.holdIdle(true)
 		time.AfterFunc(idleLoadDelay, func() { r.backgroundLoads.holdIdle(false) })
 	}
@@ -30,8 +30,8 @@ func (r *Replicator) postponeIdleLoads() {
 
 // Hasten asks a function's replicas to load it next. It reports whether one is likely to advertise it soon, and does not block.
 func (r *Replicator) Hasten(view *perigee.View, fn *perigee.Function) bool {
-	for _, node := range r.plans.At(view).Plan(fn).Replicas {
-		if node != r.self().ID {
+	for _, node := range r.cfg.Plans.At(view).Plan(fn).Replicas {
+		if node != r.cfg.Self().ID {
 			r.remind(node, "/hasten-load/"+fn.Name)
 		}
 	}
@@ -39,7 +39,7 @@ func (r *Replicator) Hasten(view *perigee.View, fn *perigee.Function) bool {
 	if r.hastenHere(fn.Name) || r.peersMayBeLoading(view) {
 		return true
 	}
-	self := view.Observed.Nodes[r.self().ID]
+	self := view.Observed.Nodes[r.cfg.Self().ID]
 	return self != nil && self.Revisions[fn.Live.ID] == perigee.Absent && r.replicaState(fn.Live.ID) > perigee.Absent
 }
 
@@ -69,5 +69,5 @@ func (r *Replicator) hastenHere(function string) (isLoading bool) {
 
 	r.backgroundLoads.moveToFront(function)
 	r.containerLoads[r.backgroundLoads].moveToFront(function)
-	return slices.ContainsFunc(loading, r.store.HasRevision)
+	return slices.ContainsFunc(loading, r.cfg.Store.HasRevision)
 }

@@ -19,7 +19,7 @@ func (l *Local) passJobGate(h *localRevision, w http.ResponseWriter, r *http.Req
 		return r
 	}
 
-	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired, r)
+	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.cfg.Gossip.View().Desired, r)
 	switch {
 	case gate.Refuses(asked) && !h.servesFile(asked):
 		signalAccepted(w)

@@ -19,7 +19,7 @@ func TestKeptBundleIsCollectedOnlyAfterItsTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := &Replicator{store: store, log: slog.New(slog.DiscardHandler), bundleRefCounts: map[perigee.Digest]int{}}
+		r := &Replicator{cfg: Config{Store: store}, log: slog.New(slog.DiscardHandler), bundleRefCounts: map[perigee.Digest]int{}}
 		collect := func() (wasRequested bool) {
 			r.mu.Lock()
 			defer r.mu.Unlock()

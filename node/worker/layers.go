@@ -73,8 +73,8 @@ func (r *Replicator) checkNodeSupportsRuntime(rev *perigee.Revision) error {
 		return nil
 	}
 
-	self := r.self().ID
-	if why, ok := placement.CanRun(&rev.Manifest, r.gossip.View().Observed.Nodes[self]); !ok {
+	self := r.cfg.Self().ID
+	if why, ok := placement.CanRun(&rev.Manifest, r.cfg.Gossip.View().Observed.Nodes[self]); !ok {
 		return fmt.Errorf("%s cannot run %s: %s", self, rev.Manifest.Name, why)
 	}
 	return nil
@@ -93,7 +93,7 @@ func (r *Replicator) holdForPeers(rev *perigee.Revision) {
 func (r *Replicator) fetchLayers(ctx context.Context, rev *perigee.Revision, from perigee.NodeID) error {
 	layers := rev.Manifest.Layers()
 	for i, l := range layers {
-		err := r.store.CheckLayer(rev.Manifest.Name, l)
+		err := r.cfg.Store.CheckLayer(rev.Manifest.Name, l)
 		if errors.Is(err, bundle.ErrNotFound) || errors.Is(err, bundle.ErrCorrupt) {
 			err = r.fetchLayer(ctx, rev, l, from)
 		}
@@ -106,9 +106,9 @@ func (r *Replicator) fetchLayers(ctx context.Context, rev *perigee.Revision, fro
 
 // fetchLayer has no deadline, because a download fails by itself when it stalls.
 func (r *Replicator) fetchLayer(ctx context.Context, rev *perigee.Revision, l perigee.Layer, from perigee.NodeID) error {
-	view := r.gossip.View()
-	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions); !ok {
-		return fmt.Errorf("node %s may not hold it: %s", r.self().ID, rule)
+	view := r.cfg.Gossip.View()
+	if rule, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.cfg.Self(), view.Desired.Regions); !ok {
+		return fmt.Errorf("node %s may not hold it: %s", r.cfg.Self().ID, rule)
 	}
 	if err := r.roomForLayers(&rev.Manifest); err != nil {
 		return err
@@ -118,24 +118,24 @@ func (r *Replicator) fetchLayer(ctx context.Context, rev *perigee.Revision, l pe
 		return err
 	}
 	defer unlock()
-	if !r.store.Layers.Has(l.Digest) {
+	if !r.cfg.Store.Layers.Has(l.Digest) {
 		if err := r.layerDownloads.Acquire(ctx, 1); err != nil {
 			return err
 		}
 		defer r.layerDownloads.Release(1)
 		err := r.fetchSlices(ctx, rev, &l, from)
-		r.metrics.countDownload(err)
+		r.cfg.Metrics.countDownload(err)
 		if err != nil {
 			return err
 		}
 	}
-	return r.store.CheckLayer(rev.Manifest.Name, l)
+	return r.cfg.Store.CheckLayer(rev.Manifest.Name, l)
 }
 
 // roomForLayers is roomForBundle for the missing layers of a manifest.
 func (r *Replicator) roomForLayers(m *perigee.Manifest) error {
 	var need, largest perigee.Bytes
-	for _, l := range r.store.MissingLayers(m) {
+	for _, l := range r.cfg.Store.MissingLayers(m) {
 		need, largest = need+l.Size, max(largest, l.Size)
 		if own := m.Container.ImageFor(runtime.GOARCH); own != nil && slices.Contains(own.Layers, l) {
 			need += l.Unpacked
@@ -147,9 +147,9 @@ func (r *Replicator) roomForLayers(m *perigee.Manifest) error {
 	need += largest // a layer exists twice while its slices are put in order
 
 	r.makeRoom(need)
-	if free := perigee.Bytes(r.disk.Room()); free < need {
+	if free := perigee.Bytes(r.cfg.Disk.Room()); free < need {
 		return fmt.Errorf("%w on %s: the image needs %s to be stored and unpacked, and %s is free in data_dir beyond disk_reserve: %s",
-			errNoDiskSpace, r.self().ID, roundSize(need), roundSize(free), diskFullAdvice)
+			errNoDiskSpace, r.cfg.Self().ID, roundSize(need), roundSize(free), diskFullAdvice)
 	}
 	return r.roomForBundle(0)
 }
@@ -165,7 +165,7 @@ func (r *Replicator) keepImagesForRollback(view *perigee.View, fn *perigee.Funct
 		if rev.Manifest.Container == nil || targets[rev.ID].keepBundle || slices.ContainsFunc(plan.Replicas, has) {
 			continue
 		}
-		if !r.placementAllows(view, rev) || !r.store.HasRevision(rev) {
+		if !r.placementAllows(view, rev) || !r.cfg.Store.HasRevision(rev) {
 			continue
 		}
 		targets[rev.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
@@ -177,7 +177,7 @@ func (r *Replicator) keepImagesForRollback(view *perigee.View, fn *perigee.Funct
 
 // leaseLayersLocked keeps the layers of a revision that is not recorded yet. The caller holds mu.
 func (r *Replicator) leaseLayersLocked(m *perigee.Manifest) {
-	head := liveDeployRecordDigest(r.gossip.View(), m.Name)
+	head := liveDeployRecordDigest(r.cfg.Gossip.View(), m.Name)
 	for _, l := range m.Layers() {
 		r.layerLeases[layerLease{m.Name, head, l.Digest}] = time.Now().Add(layerLeaseTime)
 	}
@@ -185,9 +185,9 @@ func (r *Replicator) leaseLayersLocked(m *perigee.Manifest) {
 
 // expireLayerLeasesLocked also ends all leases if the disk is full. The caller holds mu.
 func (r *Replicator) expireLayerLeasesLocked(now time.Time) {
-	view := r.gossip.View() // a round's View may be older than a lease
+	view := r.cfg.Gossip.View() // a round's View may be older than a lease
 	for lease, end := range r.layerLeases {
-		if now.After(end) || liveDeployRecordDigest(view, lease.function) != lease.head || r.disk.Full() != nil {
+		if now.After(end) || liveDeployRecordDigest(view, lease.function) != lease.head || r.cfg.Disk.Full() != nil {
 			delete(r.layerLeases, lease)
 			r.needsBundleGC = true
 		}

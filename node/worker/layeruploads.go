@@ -18,7 +18,7 @@ func (r *Replicator) GatherLayers(ctx context.Context, rev *perigee.Revision) (m
 	defer r.useAndLease(rev)()
 	missing := map[perigee.Digest]int{}
 	for _, l := range rev.Manifest.Layers() {
-		if r.store.CheckLayer(rev.Manifest.Name, l) != nil { // this also removes a corrupt copy
+		if r.cfg.Store.CheckLayer(rev.Manifest.Name, l) != nil { // this also removes a corrupt copy
 			r.borrowLayer(ctx, l.Digest)
 		}
 		err := r.withPartialLayer(ctx, l, func(p *bundle.Partial) error {
@@ -35,7 +35,7 @@ func (r *Replicator) GatherLayers(ctx context.Context, rev *perigee.Revision) (m
 // borrowLayer tries to download a layer in the name of a recorded revision that this node may hold, such as production's
 // for a preview. Whether the new revision may use it is checked when it is loaded.
 func (r *Replicator) borrowLayer(ctx context.Context, d perigee.Digest) {
-	view := r.gossip.View()
+	view := r.cfg.Gossip.View()
 	for _, fn := range view.Desired.Functions {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			l, ok := findLayer(rev, d)
@@ -71,7 +71,7 @@ func (r *Replicator) RestoreLayer(ctx context.Context, rev *perigee.Revision, l 
 		return err
 	}
 	defer r.useAndLease(rev)()
-	return r.store.Layers.Put(ctx, l.Digest, int64(l.Size), in)
+	return r.cfg.Store.Layers.Put(ctx, l.Digest, int64(l.Size), in)
 }
 
 // useAndLease is UseRevision with a lease that begins at the release.
@@ -92,10 +92,10 @@ func (r *Replicator) withPartialLayer(ctx context.Context, l perigee.Layer, use 
 		return err
 	}
 	defer unlock()
-	if r.store.Layers.Has(l.Digest) {
+	if r.cfg.Store.Layers.Has(l.Digest) {
 		return nil
 	}
-	p, err := r.store.Layers.Partial(l.Digest, int64(l.Size))
+	p, err := r.cfg.Store.Layers.Partial(l.Digest, int64(l.Size))
 	if err != nil {
 		return err
 	}

@@ -14,12 +14,12 @@ const admissionLag = time.Second
 // the function's state only while the node advertises it.
 func (r *Replicator) isFinishing(view *perigee.View, h *localRevision, now time.Time) bool {
 	m := &h.rev.Manifest
-	if h.replicaState != perigee.Warm || !placement.RecentlyAllowed(view, m.Name, r.self(), now) || r.placementAllows(view, h.rev) {
+	if h.replicaState != perigee.Warm || !placement.RecentlyAllowed(view, m.Name, r.cfg.Self(), now) || r.placementAllows(view, h.rev) {
 		return false
 	}
 
 	hasRequests := r.loadOf(h.rev.ID, h).InFlight > 0 || h.idleTime(now) < admissionLag
-	return hasRequests || (m.RunsAtPrimary() && r.groups.HasExcludedReplica(view, m.Name))
+	return hasRequests || (m.RunsAtPrimary() && r.cfg.Groups.HasExcludedReplica(view, m.Name))
 }
 
 // IsLeaving reports whether this node still has code or state of a function whose hard rules exclude it.
@@ -30,5 +30,5 @@ func (r *Replicator) IsLeaving(view *perigee.View, function string) bool {
 			return true
 		}
 	}
-	return r.groups.HasExcludedReplica(view, function)
+	return r.cfg.Groups.HasExcludedReplica(view, function)
 }

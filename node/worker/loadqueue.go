@@ -120,13 +120,13 @@ func (r *Replicator) requestRate(function string, now time.Time) float64 {
 		return rates.byFunction[function]
 	}
 	rates.byFunction, rates.computedAt = map[string]float64{}, now
-	for _, node := range r.gossip.View().Observed.Nodes {
+	for _, node := range r.cfg.Gossip.View().Observed.Nodes {
 		for name, t := range node.Traffic {
 			rates.byFunction[name] += float64(t.Asked) / 100
 		}
 	}
-	if r.usage != nil {
-		for _, row := range r.usage.Rows() {
+	if r.cfg.Usage != nil {
+		for _, row := range r.cfg.Usage.Rows() {
 			if now.Sub(row.Last) < recentUsagePeriod {
 				rates.byFunction[row.Function] += float64(row.Requests) / max(now.Sub(row.First), time.Minute).Seconds()
 			}

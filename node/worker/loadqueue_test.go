@@ -86,7 +86,7 @@ func TestBusiestFunctionLoadsFirstAfterRestart(t *testing.T) {
 	s.close()
 	s.open()
 	q := s.rep.backgroundLoads
-	s.rep.usage, q.free = table, 0
+	s.rep.cfg.Usage, q.free = table, 0
 	s.rep.reconcile(now, true)
 	poll.NoError(t, time.Minute, "four loads are queued", func() error {
 		q.mu.Lock()
@@ -96,7 +96,7 @@ func TestBusiestFunctionLoadsFirstAfterRestart(t *testing.T) {
 		}
 		return nil
 	})
-	view := s.rep.gossip.View()
+	view := s.rep.cfg.Gossip.View()
 	if !s.rep.Hasten(view, view.Desired.Functions["awaited"]) {
 		t.Error("a request would not wait for a queued load")
 	}

@@ -67,7 +67,7 @@ func (l *Local) exemptsFiles(fn *perigee.Function, rev perigee.RevisionID) bool 
 	if !manifest.GatewaysKeepFiles(fn) {
 		return false
 	}
-	current := l.replicator.gossip.View().Desired.Functions[fn.Name]
+	current := l.replicator.cfg.Gossip.View().Desired.Functions[fn.Name]
 	return current != nil && current.Split == nil && current.Live.ID == rev
 }
 
@@ -131,19 +131,19 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 			key: usage.Key{
 				Function: fn.Name,
 				Revision: rev,
-				Region:   l.replicator.self().Region,
+				Region:   l.replicator.cfg.Self().Region,
 				Caller:   usageCaller(ctx, r),
 				Account:  h.rev.Manifest.Account,
 			},
 		},
 		isHeadRequest: r.Method == http.MethodHead,
-		secrets:       l.replicator.bindings.secrets,
+		secrets:       l.replicator.cfg.Secrets,
 	}
 	defer m.finishAfterPanic()
 
 	// asked is the request as the function sees it.
-	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired, r)
-	if l.replicator.disposable { // under `perigee dev`, the function sees the browser's address
+	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.cfg.Gossip.View().Desired, r)
+	if l.replicator.cfg.Disposable { // under `perigee dev`, the function sees the browser's address
 		asked = reqctx.RestoreDevOrigin(asked)
 	}
 	isUpgrade := r.Header.Get("Upgrade") != ""
@@ -203,7 +203,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
 	if !l.replicator.isSplitCandidate(h.rev) { // a candidate is judged by comparison with the live revision instead
-		m.stopHangWatch = l.replicator.canaries.watchForHang(ctx, h.rev, r)
+		m.stopHangWatch = l.replicator.cfg.Canaries.watchForHang(ctx, h.rev, r)
 	}
 	defer m.markAnswered()
 
@@ -267,7 +267,7 @@ func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *l
 
 	// The errors of a split's candidate are judged by comparison with the live revision's instead.
 	failed := guest != nil || exception != ""
-	if l.replicator.canaries.recordRequest(rev, failed && !l.replicator.isSplitCandidate(h.rev)) {
+	if l.replicator.cfg.Canaries.recordRequest(rev, failed && !l.replicator.isSplitCandidate(h.rev)) {
 		l.replicator.requestRound()
 	}
 	l.countResponse(h, reqctx.OutcomeOf(reqctx.OutcomeFacts{Status: status, Interrupted: guest != nil}).IsFailure())
@@ -277,7 +277,7 @@ func (l *Local) recordOutcome(fn *perigee.Function, rev perigee.RevisionID, h *l
 func (l *Local) countResponse(h *localRevision, failed bool) {
 	if h.responseCount.Load() < responsesToJudge {
 		h.responseCount.Add(1)
-		l.replicator.canaries.recordResponse(h.rev.ID, failed)
+		l.replicator.cfg.Canaries.recordResponse(h.rev.ID, failed)
 	}
 }
 
@@ -286,20 +286,20 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 	res.Start = edgeproxy.StartWarm
 	began := time.Now()
 	h = l.replicator.lookup(rev)
-	if state, why := l.replicator.canaries.state(rev); state == perigee.CanaryFailed && fn.Rollout != placement.RolloutAll {
+	if state, why := l.replicator.cfg.Canaries.state(rev); state == perigee.CanaryFailed && fn.Rollout != placement.RolloutAll {
 		return res, nil, l.notLoadedError(fmt.Errorf("%w: %s", errCanaryFailed, why))
 	}
 	if h == nil || h.replicaState < perigee.Warm {
-		view := l.replicator.gossip.View()
-		mine := l.replicator.rollouts.On(view, fn, l.replicator.self().ID)
-		if s := l.replicator.rollouts.SplitOf(view, view.Desired.Functions[fn.Name]); s.Running() && s.Candidate == rev {
+		view := l.replicator.cfg.Gossip.View()
+		mine := l.replicator.cfg.Rollouts.On(view, fn, l.replicator.cfg.Self().ID)
+		if s := l.replicator.cfg.Rollouts.SplitOf(view, view.Desired.Functions[fn.Name]); s.Running() && s.Candidate == rev {
 			mine = s.CandidateFunction()
 		}
 		if mine == nil || mine.Live.ID != rev {
 			return res, nil, l.notLoadedError(nil)
 		}
 		if !l.replicator.placementAllows(view, mine.Live) { // the rule arrived after the request
-			return res, nil, &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotAllowed}
+			return res, nil, &perigee.HopError{Node: l.replicator.cfg.Self().ID, Code: perigee.RefusedNotAllowed}
 		}
 		signalAccepted(w)
 		timeline.From(ctx).Enter(timeline.Start)
@@ -325,7 +325,7 @@ func usageCaller(ctx context.Context, r *http.Request) string {
 }
 
 func (l *Local) notLoadedError(err error) error {
-	return &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotHere, Err: err}
+	return &perigee.HopError{Node: l.replicator.cfg.Self().ID, Code: perigee.RefusedNotHere, Err: err}
 }
 
 // translateError converts runtime errors to the errors that edgeproxy expects.
@@ -345,7 +345,7 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 	case errors.As(err, &full):
 		load := l.Load(rev)
 		return &perigee.HopError{
-			Node:  l.replicator.self().ID,
+			Node:  l.replicator.cfg.Self().ID,
 			Code:  perigee.RefusedOverloaded,
 			Load:  &load,
 			Limit: full.Limit,

@@ -18,12 +18,12 @@ import (
 // the revision that a rollout gives the node, unless only the live one has the class. It is never the candidate of a split.
 func (l *Local) ObjectRevision(function, namespace string) (_ *perigee.Revision, class string, _ error) {
 	r := l.replicator
-	view := r.gossip.View()
+	view := r.cfg.Gossip.View()
 	fn := view.Desired.Functions[function]
 	if fn == nil {
 		return nil, "", fmt.Errorf("there is no function %s", function)
 	}
-	for _, f := range []*perigee.Function{r.rollouts.On(view, fn, r.self().ID), fn} {
+	for _, f := range []*perigee.Function{r.cfg.Rollouts.On(view, fn, r.cfg.Self().ID), fn} {
 		if f == nil {
 			continue
 		}
@@ -41,7 +41,7 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	key := usage.Key{
 		Function: m.Name,
 		Revision: rev.ID,
-		Region:   r.self().Region,
+		Region:   r.cfg.Self().Region,
 		Caller:   "fn:" + m.Name,
 		Account:  m.Account,
 	}
@@ -51,7 +51,7 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	defer r.leases.keepLoaded(rev.ID)()
 	h, err := r.loadForObject(ctx, rev, o)
 	if err != nil {
-		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: fmt.Sprintf("%s cannot load the code of the Durable Object: %v", r.self().ID, err)}
+		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: fmt.Sprintf("%s cannot load the code of the Durable Object: %v", r.cfg.Self().ID, err)}
 	}
 	h.recordRequest(time.Now())
 	observe := o.Lease.Record

@@ -55,15 +55,15 @@ func Wanted(plan placement.Plan, id perigee.NodeID) perigee.Warmth {
 
 // isAdvanceReplica reports whether this node should load a function for its region's first visitor, provided that it has room.
 func (r *Replicator) isAdvanceReplica(plans *placement.Fleet, fn *perigee.Function) bool {
-	return fn != nil && plans.AdvanceReplica(fn, r.self().Region) == r.self().ID
+	return fn != nil && plans.AdvanceReplica(fn, r.cfg.Self().Region) == r.cfg.Self().ID
 }
 
 // roomForAdvanceReplicas returns the bytes that another advance replica may take, or -1 if all have to give way. Additions
 // stop well before that point, so that a replica never takes the room that it needs to stay.
 func (r *Replicator) roomForAdvanceReplicas(view *perigee.View, loadedFunctions int) perigee.Bytes {
 	const perFunction = 16 * perigee.MiB // for its code and files, beyond what the runtime counts
-	self, used := view.Observed.Nodes[r.self().ID], perigee.Bytes(loadedFunctions)*perFunction
-	if self == nil || used > self.Memory || r.disk.Spare() != nil {
+	self, used := view.Observed.Nodes[r.cfg.Self().ID], perigee.Bytes(loadedFunctions)*perFunction
+	if self == nil || used > self.Memory || r.cfg.Disk.Spare() != nil {
 		return -1
 	}
 
@@ -73,8 +73,8 @@ func (r *Replicator) roomForAdvanceReplicas(view *perigee.View, loadedFunctions 
 	if used > self.Memory/4*3 {
 		return -1
 	}
-	_, onDisk := r.disk.spare()
-	return max(0, min(self.Memory/2-used-perFunction, perigee.Bytes(onDisk)-2*r.disk.mark(5, maxSpareRoom)))
+	_, onDisk := r.cfg.Disk.spare()
+	return max(0, min(self.Memory/2-used-perFunction, perigee.Bytes(onDisk)-2*r.cfg.Disk.mark(5, maxSpareRoom)))
 }
 
 // loadsInAdvance reports whether an advance replica keeps or loads a revision. A load waits for the end of the rollout, so it
@@ -90,5 +90,5 @@ func (r *Replicator) loadsInAdvance(view *perigee.View, fn *perigee.Function, re
 	hasBegun := r.replicationInProgress[rev.ID] || r.backoffs[rev.ID].err != nil
 	isQuiet := r.initialLoadsDone && len(r.replicationInProgress) == 0 && time.Now().After(r.advancePausedUntil)
 	mayBegin := isQuiet && max(rev.Size, rev.Manifest.Limits.Memory/2) <= room
-	return r.replicaState(rev.ID) == perigee.Warm || ((hasBegun || mayBegin) && r.rollouts.Of(view, fn) == nil)
+	return r.replicaState(rev.ID) == perigee.Warm || ((hasBegun || mayBegin) && r.cfg.Rollouts.Of(view, fn) == nil)
 }

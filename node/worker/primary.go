@@ -15,19 +15,19 @@ import (
 func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan placement.Plan) perigee.Warmth {
 	m := &fn.Live.Manifest
 	onlyVotes := isSingleOnV8(m) && !m.HasObjects() && !r.v8.canRun(m)
-	if m.RunsAtPrimary() && !onlyVotes && r.groups.MayBecomePrimary(view, fn.Name) {
+	if m.RunsAtPrimary() && !onlyVotes && r.cfg.Groups.MayBecomePrimary(view, fn.Name) {
 		return perigee.Warm
 	}
 	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, fn.Live) {
 		return perigee.Warm
 	}
-	return Wanted(plan, r.self().ID)
+	return Wanted(plan, r.cfg.Self().ID)
 }
 
 // countSingleRequest lets the primary of a single instance follow a request. ctx has the request's session.
 func (l *Local) countSingleRequest(ctx context.Context, m *perigee.Manifest) {
 	if isSingle(m) {
-		l.replicator.groups.CountRequest(m.Name, group.OriginOf(ctx, m.Name))
+		l.replicator.cfg.Groups.CountRequest(m.Name, group.OriginOf(ctx, m.Name))
 	}
 }
 
@@ -36,5 +36,5 @@ func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *w
 	if !isSingle(m) {
 		return func() {}
 	}
-	return l.replicator.groups.TrackSocket(m.Name, group.OriginOf(ctx, m.Name), func() (all, held int64) { return c.Messages(), 0 })
+	return l.replicator.cfg.Groups.TrackSocket(m.Name, group.OriginOf(ctx, m.Name), func() (all, held int64) { return c.Messages(), 0 })
 }

@@ -19,9 +19,9 @@ type desiredRevisionState struct {
 // reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
 // the result. If checkDisk is set, it also checks the disk. It returns when a canary run next needs a round, or zero.
 func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult time.Time) {
-	view := r.gossip.View()
-	r.rollouts.refresh(view)
-	plans := r.plans.At(view)
+	view := r.cfg.Gossip.View()
+	r.cfg.Rollouts.refresh(view)
+	plans := r.cfg.Plans.At(view)
 	targets := map[perigee.RevisionID]desiredRevisionState{}
 	here := map[*perigee.Function]placement.Plan{}
 	warm := r.loadedRevisionsByFunction()
@@ -30,24 +30,24 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	keptCopies := map[string]bool{}
 	var onlyInAdvance []*perigee.Revision
 	missing := 0
-	_, full := r.disk.State()
+	_, full := r.cfg.Disk.State()
 	room := r.roomForAdvanceReplicas(view, len(warm))
 
 	for _, fn := range view.Desired.Functions {
 		plan := plans.Plan(fn)
 		if fn.Rollout == placement.RolloutAll { // the user has forced the revision live, even if it failed in a split
-			r.canaries.clearSplitFailure(fn.Live.ID)
+			r.cfg.Canaries.clearSplitFailure(fn.Live.ID)
 		}
-		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) { // the rollout must not wait for a node that only stores the revision
-			r.canaries.adoptPass(fn.Live.ID)
+		if passedOnWarmReplicas(r.cfg.Rollouts.Of(view, fn), plan) { // the rollout must not wait for a node that only stores the revision
+			r.cfg.Canaries.adoptPass(fn.Live.ID)
 		}
 
 		// During a rollout, this node may have to run an earlier revision, or none.
-		assigned := r.rollouts.On(view, fn, r.self().ID)
+		assigned := r.cfg.Rollouts.On(view, fn, r.cfg.Self().ID)
 		if assigned != fn {
 			r.prefetchLiveBundle(view, fn, plan, targets, now)
 		}
-		if full && Wanted(plan, r.self().ID) == perigee.Absent {
+		if full && Wanted(plan, r.cfg.Self().ID) == perigee.Absent {
 			r.advertiseStoredBundle(view, fn, targets, now)
 		}
 		if assigned == nil {
@@ -83,14 +83,14 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		r.reloadIfSecretsChanged(view, rev, now)
 
 		checksBundle := checkDisk && want.replicaState > perigee.Absent
-		if have < want.replicaState || (checksBundle && !r.store.HasRevision(rev)) {
+		if have < want.replicaState || (checksBundle && !r.cfg.Store.HasRevision(rev)) {
 			r.replicateInBackground(rev, want.replicaState, now)
 		}
 		here[assigned] = plan
 	}
 
 	for _, fn := range view.Desired.Functions {
-		if s := r.rollouts.SplitOf(view, fn); s != nil {
+		if s := r.cfg.Rollouts.SplitOf(view, fn); s != nil {
 			serving[s.Candidate] = true
 			splitReports[s.Candidate] = r.reconcileSplit(view, s, plans.Plan(fn), targets, now)
 		}
@@ -100,8 +100,8 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	r.failCrashedCanaries() // for containers only
 
 	// timeCanaryRuns restarts the timers of revisions that are not serving, so that none passes by doing nothing.
-	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
-	r.canaries.finishDueCanaryRuns(now)
+	nextCanaryResult = r.cfg.Canaries.timeCanaryRuns(serving, now)
+	r.cfg.Canaries.finishDueCanaryRuns(now)
 	r.recordGoodRevisions(view, now) // writes cluster records, in the background
 
 	// idle is read before keepForRollback starts its downloads, which wait until the initial loads are done.
@@ -120,21 +120,21 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	r.publishStatus()
 
 	r.initialLoadsDone = r.initialLoadsDone || idle
-	if checkDisk && r.groups != nil && !r.peersMayBeLoading(view) { // copies that nobody reads must not slow down a restart
-		r.groups.KeepCopies(keptCopies)
+	if checkDisk && r.cfg.Groups != nil && !r.peersMayBeLoading(view) { // copies that nobody reads must not slow down a restart
+		r.cfg.Groups.KeepCopies(keptCopies)
 	}
 	if checkDisk {
-		r.canaries.saveResponses() // here, so that requests do not wait for the disk
+		r.cfg.Canaries.saveResponses() // here, so that requests do not wait for the disk
 		r.collectGarbage(view, targets, now)
 		r.deleteUnusedCode(now)
 	}
-	r.metrics.setRevisionGauges(r.revisions.all(), missing)
+	r.cfg.Metrics.setRevisionGauges(r.revisions.all(), missing)
 	return nextCanaryResult
 }
 
 // desiredStateOfLiveRevision returns the target state of a function's live revision on this node.
 func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredRevisionState {
-	self := r.self()
+	self := r.cfg.Self()
 	if want := r.Wanted(view, fn, plan); want > perigee.Absent {
 		return desiredRevisionState{replicaState: want, keepBundle: true}
 	}
@@ -143,7 +143,7 @@ func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.
 	}
 	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
 	// after a restart, which may be the only copy.
-	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.HasRevision(fn.Live) {
+	if r.replicaState(fn.Live.ID) == perigee.Absent && r.cfg.Store.HasRevision(fn.Live) {
 		return desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
 	}
 	return desiredRevisionState{keepBundle: true}
@@ -155,7 +155,7 @@ func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	if state, _ := r.cfg.Canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }
@@ -163,11 +163,11 @@ func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function
 // advertiseStoredBundle announces a bundle that is already on this node's disk. The planner assigns a node with a full
 // disk only the bundles it already has, and after a restart its peers do not know which those are.
 func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if !r.placementAllows(view, fn.Live) || !r.store.HasRevision(fn.Live) {
+	if !r.placementAllows(view, fn.Live) || !r.cfg.Store.HasRevision(fn.Live) {
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
-	if state, _ := r.canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
+	if state, _ := r.cfg.Canaries.state(fn.Live.ID); state != perigee.CanaryFailed && r.replicaState(fn.Live.ID) == perigee.Absent {
 		r.replicateInBackground(fn.Live, perigee.Held, now)
 	}
 }

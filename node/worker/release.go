@@ -43,11 +43,11 @@ func (r *Replicator) Expect(fn *perigee.Function) error {
 	id := fn.Live.ID
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before := liveDeployRecordDigest(r.gossip.View(), fn.Name)
+	before := liveDeployRecordDigest(r.cfg.Gossip.View(), fn.Name)
 	if first, again := r.pendingDeploys[id]; again {
 		before = first.previousDeployRecord
 	} else if len(r.pendingDeploys) >= maxPendingDeploys {
-		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.pendingDeploys), r.self().ID, maxPendingDeploys)
+		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.pendingDeploys), r.cfg.Self().ID, maxPendingDeploys)
 	}
 	r.pendingDeploys[id] = pendingDeploy{fn, before, time.Now().Add(pendingBundleRetention)}
 	r.leaseLayersLocked(&fn.Live.Manifest)
@@ -132,12 +132,12 @@ func (r *Replicator) isRetainedLocked(view *perigee.View, id perigee.RevisionID,
 func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bindings.secrets.dropStaleValues(view.Desired)
+	r.cfg.Secrets.dropStaleValues(view.Desired)
 	known := knownRevisions(view)
-	r.canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
+	r.cfg.Canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
 		return known[id] || r.pendingDeploys[id].fn != nil || r.lookup(id) != nil
 	})
-	if len(view.Desired.EndedPreviews) > 0 && !r.gossip.ClusterTime().Trusted() { // this node may have the only copy of their code
+	if len(view.Desired.EndedPreviews) > 0 && !r.cfg.Gossip.ClusterTime().Trusted() { // this node may have the only copy of their code
 		return
 	}
 	if r.needsBundleGC || now.Sub(r.lastBundleGC) > fullBundleGCInterval {
@@ -206,7 +206,7 @@ func revisionsOf(fn *perigee.Function) []*perigee.Revision {
 
 // placementAllows reports whether the current hard placement rules allow this node to store a revision.
 func (r *Replicator) placementAllows(view *perigee.View, rev *perigee.Revision) bool {
-	_, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.self(), view.Desired.Regions)
+	_, ok := placement.Allowed(currentPlacementPolicy(view, rev), r.cfg.Self(), view.Desired.Regions)
 	return ok
 }
 
@@ -234,7 +234,7 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 
 	// Data of a later release may refer to files in ways that this one cannot see. While there is any, a file is deleted only
 	// if a function that this release can read accounts for it.
-	hasNewerData := r.gossip.UnknownRecords() > 0
+	hasNewerData := r.cfg.Gossip.UnknownRecords() > 0
 	accounted := map[perigee.Digest]bool{}
 	for _, fn := range view.Desired.Functions {
 		hasNewerData = hasNewerData || feature.TooNew(fn)
@@ -263,8 +263,8 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 	r.needsBundleGC, r.lastBundleGC = settling, now
 	r.needsCodeGC = true
 	inDoubt := func(d perigee.Digest) bool { return hasNewerData && !accounted[d] }
-	r.sweepLocked(r.store, func(d perigee.Digest) bool { return needed[d] || inDoubt(d) })
-	r.sweepLocked(r.store.Layers, func(d perigee.Digest) bool { return layers[d] || inDoubt(d) })
+	r.sweepLocked(r.cfg.Store, func(d perigee.Digest) bool { return needed[d] || inDoubt(d) })
+	r.sweepLocked(r.cfg.Store.Layers, func(d perigee.Digest) bool { return layers[d] || inDoubt(d) })
 }
 
 func (r *Replicator) isSettlingLocked(now time.Time) bool {
@@ -299,7 +299,7 @@ func (r *Replicator) sweepLocked(store *bundle.Store, isNeeded func(perigee.Dige
 // KeepIfStored reports whether this node has a bundle, and if so protects it from deletion for a time.
 func (r *Replicator) KeepIfStored(d perigee.Digest, duration time.Duration) bool {
 	release := r.Use(d)
-	if !r.store.Has(d) {
+	if !r.cfg.Store.Has(d) {
 		release()
 		return false
 	}

@@ -42,31 +42,15 @@ import (
 // revisions (ensure.go) and removes others once their new replicas are ready (release.go). It advertises the result in
 // the node's gossip status. Running them is left to the executors, with the bindings and within the leases.
 type Replicator struct {
+	cfg         Config
+	log         *slog.Logger
+	unloadDelay time.Duration // cfg.UnloadDelay or its default
+
 	wasm       wasmExecutor
 	containers *containerExecutor
 	v8         *v8Executor
 	bindings   *bindings
 	leases     *residentLeases
-
-	self             func() perigee.NodeClaims
-	gossip           *gossip.Gossip
-	plans            *Plans
-	rollouts         *Rollouts
-	canaries         *Canaries
-	groups           *group.Service
-	store            *bundle.Store
-	disk             *Disk
-	routes           *routeprofile.Service
-	controlTransport func(perigee.NodeID) http.RoundTripper
-	rtt              func(perigee.NodeID) (time.Duration, bool)
-	usage            *usage.Table
-	budgets          *billing.Budgets
-	metrics          *Metrics
-	log              *slog.Logger
-	ownsCode         func() bool
-	disposable       bool
-	unloadDelay      time.Duration
-	signGood         func(*record.GoodRevision) ([]byte, error)
 
 	loadGroup       singleflight.Group // deduplicates loads by revision and target state
 	downloadGroup   singleflight.Group // deduplicates downloads by bundle
@@ -195,31 +179,15 @@ type Config struct {
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
+		cfg:                   cfg,
 		wasm:                  wasmExecutor{cfg.Runtime},
 		bindings:              newBindings(cfg),
-		self:                  cfg.Self,
-		gossip:                cfg.Gossip,
-		plans:                 cfg.Plans,
-		rollouts:              cfg.Rollouts,
-		canaries:              cfg.Canaries,
-		groups:                cfg.Groups,
-		store:                 cfg.Store,
-		disk:                  cfg.Disk,
-		controlTransport:      cfg.Control,
-		rtt:                   cfg.RTT,
-		routes:                cfg.Routes,
-		metrics:               cfg.Metrics,
 		log:                   cfg.Logger,
-		ownsCode:              cfg.OwnsCode,
-		disposable:            cfg.Disposable,
-		signGood:              cfg.SignGood,
 		unloadDelay:           cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoads:       newLoadQueue(minForegroundLoads),
 		backgroundLoads:       newLoadQueue(minBackgroundLoads),
 		activeUploads:         semaphore.NewWeighted(maxActiveUploads),
 		servedDifferences:     semaphore.NewWeighted(maxServedDifferences),
-		usage:                 cfg.Usage,
-		budgets:               cfg.Budgets,
 		runningLoads:          map[*runningLoad]time.Time{},
 		loadWaiters:           map[perigee.RevisionID]int{},
 		replicationInProgress: map[perigee.RevisionID]bool{},
@@ -239,10 +207,10 @@ func NewReplicator(cfg Config) *Replicator {
 	r.v8 = &v8Executor{wasm: r.wasm, containers: r.containers}
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
 	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now()) // a restart must not start every container at once
-	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())                  // canary runs that passed before the restart are advertised again
+	r.passes = r.cfg.Canaries.earlierPasses(cfg.Gossip.View())              // canary runs that passed before the restart are advertised again
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 
-	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
+	r.cfg.Canaries.onChange, r.cfg.Canaries.unanswered = r.publishStatus, r.unansweredRequests
 	r.publishStatus()
 	return r
 }
@@ -261,7 +229,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	r.mu.Unlock()
 	r.postponeIdleLoads()
 
-	changed := r.gossip.Watch(ctx)
+	changed := r.cfg.Gossip.Watch(ctx)
 	tick := time.NewTicker(periodicReconcileInterval)
 	defer tick.Stop()
 	for thorough := true; ; {
@@ -297,14 +265,14 @@ func (r *Replicator) Stop() {
 
 // NeededHere reports whether this node has a live revision that has not yet been copied to its new replicas.
 func (r *Replicator) NeededHere(view *perigee.View) bool {
-	plans := r.plans.At(view)
+	plans := r.cfg.Plans.At(view)
 	for _, fn := range view.Desired.Functions {
 		h := r.lookup(fn.Live.ID)
 		if h == nil {
 			continue
 		}
 		others := plans.Plan(fn).Replicas
-		if len(others) == 0 || slices.Contains(others, r.self().ID) {
+		if len(others) == 0 || slices.Contains(others, r.cfg.Self().ID) {
 			continue // no other node is eligible, or this node is not draining
 		}
 		if !slices.ContainsFunc(others, func(id perigee.NodeID) bool {
@@ -324,7 +292,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 		return
 	}
 
-	onDisk := r.store.HasRevision(rev)
+	onDisk := r.cfg.Store.HasRevision(rev)
 	if (!onDisk || to == perigee.Warm) && r.checkNodeSupportsRuntime(rev) != nil {
 		return
 	}

@@ -241,7 +241,7 @@ func whole(t *testing.T, p member.PackedFunction) []byte {
 
 // serveFrom replaces the peers from which the node fetches bundles.
 func (s *single) serveFrom(peers map[perigee.NodeID]member.Peer) {
-	s.rep.controlTransport = func(id perigee.NodeID) http.RoundTripper {
+	s.rep.cfg.Control = func(id perigee.NodeID) http.RoundTripper {
 		if p := peers[id]; p != nil {
 			return p
 		}
@@ -309,7 +309,7 @@ func TestFetchRejectsDataNotMatchingRevision(t *testing.T) {
 func slicesThat(t *testing.T, s *single, outcome string) float64 {
 	t.Helper()
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(s.rep.metrics.slices)
+	reg.MustRegister(s.rep.cfg.Metrics.slices)
 	families, err := reg.Gather()
 	if err != nil {
 		t.Fatal(err)

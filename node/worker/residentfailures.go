@@ -29,7 +29,7 @@ func (t *residentLeases) recordFailure(rev *perigee.Revision, err error) {
 
 // InstanceFailures returns the recent crashes of live revisions on this node, ordered by function.
 func (r *Replicator) InstanceFailures() []InstanceFailure {
-	t, functions := r.leases, r.gossip.View().Desired.Functions
+	t, functions := r.leases, r.cfg.Gossip.View().Desired.Functions
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.failures, func(name string, f InstanceFailure) bool {

@@ -52,8 +52,8 @@ type StaleSecrets struct {
 // stale, because it reads the values when it loads.
 func (r *Replicator) StaleSecrets(view *perigee.View, functions []*perigee.Function) (list []StaleSecrets) {
 	for _, fn := range functions {
-		serving := []*perigee.Function{r.rollouts.On(view, fn, r.self().ID)}
-		if split := r.rollouts.SplitOf(view, fn); split.Running() {
+		serving := []*perigee.Function{r.cfg.Rollouts.On(view, fn, r.cfg.Self().ID)}
+		if split := r.cfg.Rollouts.SplitOf(view, fn); split.Running() {
 			serving = append(serving, split.CandidateFunction())
 		}
 
@@ -61,7 +61,7 @@ func (r *Replicator) StaleSecrets(view *perigee.View, functions []*perigee.Funct
 			if mine == nil || len(mine.Live.Manifest.Secrets) == 0 {
 				continue
 			}
-			wanted := Wanted(r.plans.At(view).Plan(fn), r.self().ID)
+			wanted := Wanted(r.cfg.Plans.At(view).Plan(fn), r.cfg.Self().ID)
 			if s, stale := r.staleSecretsOf(view.Desired, mine.Live, wanted); stale {
 				list = append(list, s)
 			}
@@ -92,5 +92,5 @@ func (r *Replicator) staleSecretsOf(d *perigee.Desired, rev *perigee.Revision, w
 	}
 
 	// A replica without the bundle, as after a restore, has no load to wait for.
-	return s, wanted == perigee.Warm && r.store.HasRevision(rev)
+	return s, wanted == perigee.Warm && r.cfg.Store.HasRevision(rev)
 }

@@ -124,9 +124,7 @@ func (s *Secrets) guestEnv(ctx context.Context, m *perigee.Manifest) (map[string
 		return m.Env, nil
 	}
 	env := make(map[string]string, len(m.Env)+len(m.Secrets))
-	for k, v := range m.Env {
-		env[k] = v
-	}
+	maps.Copy(env, m.Env)
 	for _, name := range m.Secrets {
 		v, err := s.valueFor(ctx, m, name)
 		if err != nil {
@@ -179,11 +177,8 @@ func (s *Secrets) decrypt(ctx context.Context, function string, e *perigee.Secre
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for k := range s.decrypted {
-		if k.function == function && k.name == e.Name {
-			delete(s.decrypted, k) // drop the older version
-		}
-	}
+	isOlderVersion := func(k secretVersionID, _ string) bool { return k.function == function && k.name == e.Name }
+	maps.DeleteFunc(s.decrypted, isOlderVersion)
 	s.decrypted[key] = string(text)
 	return string(text), nil
 }

@@ -15,9 +15,9 @@ import (
 // TrySecrets starts and probes an instance of a function with secrets that are not stored yet, as a deploy would. During a
 // traffic split, it tries both revisions. The caller has verified the author of the secrets.
 func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, changed []perigee.Secret) error {
-	view := r.gossip.View()
-	revisions := []*perigee.Revision{r.rollouts.Of(view, fn).Function(fn).Live}
-	if split := r.rollouts.SplitOf(view, fn); split.Running() {
+	view := r.cfg.Gossip.View()
+	revisions := []*perigee.Revision{r.cfg.Rollouts.Of(view, fn).Function(fn).Live}
+	if split := r.cfg.Rollouts.SplitOf(view, fn); split.Running() {
 		revisions = append(revisions, split.CandidateFunction().Live)
 	}
 
@@ -37,7 +37,7 @@ func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, chang
 func (r *Replicator) SecretValues(ctx context.Context, m *perigee.Manifest) (map[string]string, error) {
 	onlySecrets := *m
 	onlySecrets.Env = nil
-	return r.bindings.secrets.guestEnv(ctx, &onlySecrets)
+	return r.cfg.Secrets.guestEnv(ctx, &onlySecrets)
 }
 
 // TryStart starts an instance of a revision with its stored secrets, and discards it. It sends no probe, because an outage
@@ -52,7 +52,7 @@ func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, cha
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return err
 	}
-	b, err := r.store.Load(rev.Bundle)
+	b, err := r.cfg.Store.Load(rev.Bundle)
 	if err == nil {
 		err = b.CheckContainer(&rev.Manifest)
 	}
@@ -60,7 +60,7 @@ func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, cha
 		return err
 	}
 
-	proposed, err := r.bindings.secrets.asVariables(rev, changed)
+	proposed, err := r.cfg.Secrets.asVariables(rev, changed)
 	if err != nil {
 		return err
 	}

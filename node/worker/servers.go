@@ -46,7 +46,7 @@ func (r *Replicator) hostServer(h *localRevision, lease *mailbox.Lease) {
 		failed(err)
 	}
 	lease.Kept = func() bool {
-		fn := r.gossip.View().Desired.Functions[h.rev.Manifest.Name]
+		fn := r.cfg.Gossip.View().Desired.Functions[h.rev.Manifest.Name]
 		return fn != nil && keepsRunning(fn)
 	}
 }
@@ -60,7 +60,7 @@ func (r *Replicator) probesInOwnInstance(h *localRevision) bool {
 		return isSingle(m)
 	}
 
-	lacksStores := m.KeepsState() && len(r.gossip.View().Desired.Primaries[m.Name]) == 0
+	lacksStores := m.KeepsState() && len(r.cfg.Gossip.View().Desired.Primaries[m.Name]) == 0
 	mayRunHere := h.server.isHere.Load() || r.isPending(h.rev.ID)
 	return h.trial != nil || lacksStores || !mayRunHere
 }
@@ -73,9 +73,9 @@ func (r *Replicator) placeServers(view *perigee.View, serving map[*perigee.Funct
 			continue
 		}
 
-		belongsHere := plan.Warm[r.self().ID]
+		belongsHere := plan.Warm[r.cfg.Self().ID]
 		if live := view.Desired.Functions[fn.Name]; manifest.HasOneInstance(fn) {
-			belongsHere = placement.InstanceNode(live, view, r.rollouts.Of(view, live)) == r.self().ID
+			belongsHere = placement.InstanceNode(live, view, r.cfg.Rollouts.Of(view, live)) == r.cfg.Self().ID
 		}
 
 		// Gateways with another View may still send requests here.
@@ -102,7 +102,7 @@ func (r *Replicator) startServer(fn *perigee.Function, h *localRevision, now tim
 	h.server.startedAt.Store(now.UnixNano())
 	go func() {
 		defer r.goroutines.Done()
-		spending, err := r.budgets.For(fn.Name).Begin(r.lifetimeCtx, func() {})
+		spending, err := r.cfg.Budgets.For(fn.Name).Begin(r.lifetimeCtx, func() {})
 		if err == nil {
 			spending.End()
 			err = r.wasm.StartInstance(r.lifetimeCtx, h.rev.ID, r.sharedBinding(h))
@@ -117,7 +117,7 @@ func (r *Replicator) startServer(fn *perigee.Function, h *localRevision, now tim
 func (r *Replicator) mayRunElsewhere(h *localRevision, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !h.server.isHere.Load() && !r.disposable && now.Sub(r.startedAt) < downloadStartupDelay
+	return !h.server.isHere.Load() && !r.cfg.Disposable && now.Sub(r.startedAt) < downloadStartupDelay
 }
 
 // ResetFault says what the startup of a loaded revision loses because its memory is reset, or returns "".

@@ -31,27 +31,27 @@ type guestService struct {
 // guestServices lists all services. docs/internals/bindings.md explains how to add one.
 var guestServices = []guestService{
 	{".state.internal", bucketDestination, func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return bs.state.TransportFor(&rev.Manifest, t.outbound)
+		return bs.cfg.State.TransportFor(&rev.Manifest, t.outbound)
 	}},
 	{sqldb.HostSuffix, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		t := bs.sql.Transport(&rev.Manifest)
+		t := bs.cfg.SQL.Transport(&rev.Manifest)
 		t.Trace, t.Locked = countSQL(rev.Manifest.Name), noteWriteLock(rev.Manifest.Name) // the destination depends on the statements
 		return t
 	}},
 	{".blob.internal", blobDestination, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		if bs.blobs == nil {
+		if bs.cfg.Blobs == nil {
 			return nil
 		}
-		return bs.blobs.Transport(&rev.Manifest)
+		return bs.cfg.Blobs.Transport(&rev.Manifest)
 	}},
 	{s3api.HostSuffix, blobDestination, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		if bs.blobs == nil || len(rev.Manifest.Blobs) == 0 {
+		if bs.cfg.Blobs == nil || len(rev.Manifest.Blobs) == 0 {
 			return nil
 		}
-		return s3api.ForGuest(bs.blobs, &rev.Manifest)
+		return s3api.ForGuest(bs.cfg.Blobs, &rev.Manifest)
 	}},
 	{".queue.internal", queueDestination, func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return bs.queueTransport(rev, t.outbound)
+		return bs.cfg.Messages(rev, t.outbound)
 	}},
 	{"local.cache.internal", notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" {
@@ -60,16 +60,16 @@ var guestServices = []guestService{
 		return inProcess{bs.guestCache.Handler(cacheOwner(rev))}
 	}},
 	{purge.Host, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		if bs.purges == nil {
+		if bs.cfg.Purges == nil {
 			return nil
 		}
-		return inProcess{bs.purges.ForGuest(rev.Manifest.Name)}
+		return inProcess{bs.cfg.Purges.ForGuest(rev.Manifest.Name)}
 	}},
 	{domains.GuestHost, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		if bs.domains == nil {
+		if bs.cfg.Domains == nil {
 			return nil
 		}
-		return inProcess{bs.domains.ForGuest(&rev.Manifest)}
+		return inProcess{bs.cfg.Domains.ForGuest(&rev.Manifest)}
 	}},
 	{guestlimit.Host, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		return inProcess{guestlimit.Handler(bs.rateLimiter, rev.Manifest.Name)}
@@ -96,8 +96,8 @@ type serviceRouter struct {
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
 	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: rev.OriginalID(), outbound: t.outbound}
-	if bs.groups != nil {
-		router.buffers = bs.groups.Buffers()
+	if bs.cfg.Groups != nil {
+		router.buffers = bs.cfg.Groups.Buffers()
 	}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))

@@ -46,7 +46,7 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 	m.key = usage.Key{
 		Function: fn.Name,
 		Revision: rev,
-		Region:   l.replicator.self().Region,
+		Region:   l.replicator.cfg.Self().Region,
 		Caller:   usageCaller(ctx, r),
 		Account:  fn.Live.Manifest.Account,
 	}
@@ -63,7 +63,7 @@ func (l *Local) serveSignedURL(ctx context.Context, fn *perigee.Function, rev pe
 
 	// ServeSigned checks the signature, and turns every failure into a response. A timeout or a disconnect therefore has to
 	// be taken from ctx.
-	resp := l.replicator.bindings.blobs.ServeSigned(&fn.Live.Manifest, r)
+	resp := l.replicator.cfg.Blobs.ServeSigned(&fn.Live.Manifest, r)
 	defer resp.Body.Close()
 
 	out.ReadCloser = resp.Body

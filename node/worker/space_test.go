@@ -36,7 +36,7 @@ func (s *single) collectLater() {
 func TestCodeGoesWithItsLastBundleUnlessTheCacheIsShared(t *testing.T) {
 	s := newSingle(t)
 	owns := true
-	s.rep.ownsCode = func() bool { return owns }
+	s.rep.cfg.OwnsCode = func() bool { return owns }
 	for name, text := range map[string]string{"a": "same", "b": "same", "c": "other"} {
 		s.deploy(s.pack(name, wasmtest.Answer(text), perigee.Policy{}))
 	}
@@ -77,7 +77,7 @@ func (s *single) pretendCompiled(e *engine.Engine) {
 func TestCodeOfAnUnusedEngineStaysOnlyIfDeploysUseIt(t *testing.T) {
 	for e, want := range map[*engine.Engine]int{engine.JavaScript: 1, engine.PreviousJavaScript: 0} {
 		s := newSingle(t)
-		s.rep.ownsCode = func() bool { return true }
+		s.rep.cfg.OwnsCode = func() bool { return true }
 		s.deploy(s.pack("a", wasmtest.Answer("a"), perigee.Policy{}))
 		s.pretendCompiled(e)
 
@@ -89,7 +89,7 @@ func TestCodeOfAnUnusedEngineStaysOnlyIfDeploysUseIt(t *testing.T) {
 
 func TestShortDiskTakesTheCodeOfRollbacksButNotOfLiveRevisions(t *testing.T) {
 	s := newSingle(t)
-	s.rep.ownsCode = func() bool { return true }
+	s.rep.cfg.OwnsCode = func() bool { return true }
 	var revisions []*perigee.Revision
 	for _, text := range []string{"first", "second", "third"} {
 		rev := s.deploy(s.pack("a", wasmtest.Answer(text), perigee.Policy{}))
@@ -111,7 +111,7 @@ func TestShortDiskTakesTheCodeOfRollbacksButNotOfLiveRevisions(t *testing.T) {
 
 func TestImageThatDoesNotFitTakesTheCodeOfRollbacks(t *testing.T) {
 	s := newSingle(t)
-	s.rep.ownsCode = func() bool { return true }
+	s.rep.cfg.OwnsCode = func() bool { return true }
 	for _, text := range []string{"first", "second"} {
 		s.deploy(s.pack("a", wasmtest.Answer(text), perigee.Policy{}))
 		s.collectLater()
@@ -126,7 +126,7 @@ func TestImageThatDoesNotFitTakesTheCodeOfRollbacks(t *testing.T) {
 	}
 	s.wantCompiled("after an image that fits", 2)
 
-	if err := roomFor(perigee.Bytes(s.rep.disk.Room())); !errors.Is(err, errNoDiskSpace) {
+	if err := roomFor(perigee.Bytes(s.rep.cfg.Disk.Room())); !errors.Is(err, errNoDiskSpace) {
 		t.Fatalf("got %v, want a refusal", err)
 	}
 	s.wantCompiled("after an image that does not fit", 1)

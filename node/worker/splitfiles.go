@@ -26,9 +26,9 @@ type splitFile struct {
 
 // otherRevisionFile returns nil unless r may be for a static file, and rev is one of the two revisions in a running split.
 func (l *Local) otherRevisionFile(ctx context.Context, name string, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) *splitFile {
-	view := l.replicator.gossip.View()
+	view := l.replicator.cfg.Gossip.View()
 	other := view.Desired.Functions[name]
-	s := l.replicator.rollouts.SplitOf(view, other)
+	s := l.replicator.cfg.Rollouts.SplitOf(view, other)
 	if !s.Running() || !mayRequestStaticFile(r) {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (f *splitFile) find() bool {
 	if err != nil {
 		return false // the client gets the 404
 	}
-	desired := f.local.replicator.gossip.View().Desired
+	desired := f.local.replicator.cfg.Gossip.View().Desired
 	f.found = h.transports.staticFiles.storesFile(stripRoutePrefix(&h.rev.Manifest, desired, f.r))
 	return f.found
 }

@@ -18,7 +18,7 @@ func (r *Replicator) reconcileSplit(view *perigee.View, s *placement.Split, plan
 	candidate := s.CandidateFunction()
 	r.rollBackIfFailed(s, now)
 	report := r.splitMeter.report(s.Candidate, s.Phase(), now)
-	report.Failure, report.FailedAt = r.canaries.splitFailure(s.Candidate)
+	report.Failure, report.FailedAt = r.cfg.Canaries.splitFailure(s.Candidate)
 
 	want := r.desiredStateOfLiveRevision(view, candidate, plan)
 	switch {
@@ -28,11 +28,11 @@ func (r *Replicator) reconcileSplit(view *perigee.View, s *placement.Split, plan
 			keepBundle:   want.keepBundle,
 			rollbackOnly: true,
 		}
-		if want.keepBundle && r.replicaState(s.Candidate) == perigee.Absent && r.store.HasRevision(candidate.Live) {
+		if want.keepBundle && r.replicaState(s.Candidate) == perigee.Absent && r.cfg.Store.HasRevision(candidate.Live) {
 			r.replicateInBackground(candidate.Live, perigee.Held, now) // advertise it again after a restart
 		}
 		return report
-	case s.Canary == r.self().ID:
+	case s.Canary == r.cfg.Self().ID:
 		want = desiredRevisionState{replicaState: perigee.Warm, keepBundle: true}
 	case !s.Running():
 		want.replicaState = min(want.replicaState, perigee.Held)
@@ -53,20 +53,20 @@ func (r *Replicator) rollBackIfFailed(s *placement.Split, now time.Time) {
 		if reason = s.ExcessErrors(); reason == "" {
 			return
 		}
-	} else if state, why := r.canaries.state(s.Candidate); state == perigee.CanaryFailed && at.IsZero() {
-		reason = fmt.Sprintf("it failed its canary trial on %s: %.300s", r.self().ID, why)
+	} else if state, why := r.cfg.Canaries.state(s.Candidate); state == perigee.CanaryFailed && at.IsZero() {
+		reason = fmt.Sprintf("it failed its canary trial on %s: %.300s", r.cfg.Self().ID, why)
 	}
 	if at.IsZero() {
 		at = now
 	}
-	if r.canaries.failSplit(s.Candidate, reason, at) {
+	if r.cfg.Canaries.failSplit(s.Candidate, reason, at) {
 		r.log.Warn("traffic split rolled back", "function", s.CandidateFunction().Name, "revision", s.Candidate, "reason", reason)
 	}
 }
 
 // isSplitCandidate reports whether a revision is the candidate in its function's traffic split.
 func (r *Replicator) isSplitCandidate(rev *perigee.Revision) bool {
-	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
+	fn := r.cfg.Gossip.View().Desired.Functions[rev.Manifest.Name]
 	return fn != nil && fn.Split != nil && fn.Split.Candidate.ID == rev.ID
 }
 

@@ -34,7 +34,7 @@ func (r *Replicator) leaseV8Process(rev *perigee.Revision) error {
 // trackV8Socket keeps the primary from moving back after a failover, which would close the socket. The node does not see its
 // messages.
 func (l *Local) trackV8Socket(function string) (closed func()) {
-	return l.replicator.groups.TrackSocket(function, "", func() (all, held int64) { return 0, 0 })
+	return l.replicator.cfg.Groups.TrackSocket(function, "", func() (all, held int64) { return 0, 0 })
 }
 
 // stopV8Standbys stops the processes that a load or a probe has started on a node other than the primary. Their timers would
