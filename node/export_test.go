@@ -92,6 +92,3 @@ func (n *Node) DNSAddr() string {
 	}
 	return n.dns.Addr()
 }
-
-// Handler returns the gateway handler that the HTTPS listener serves.
-func (n *Node) Handler() http.Handler { return n.proxy }

@@ -184,6 +184,10 @@ func (n *Node) ID() perigee.NodeID { return n.membership.Identity.Claims().ID }
 // Claims returns the claims in the node's certificate.
 func (n *Node) Claims() perigee.NodeClaims { return n.membership.Identity.Claims() }
 
+// Handler returns the gateway handler that the HTTPS listener serves. Programs that embed a node call it, as the
+// package's example does.
+func (n *Node) Handler() http.Handler { return n.proxy }
+
 // Client returns a client of this node's admin socket. It works while the node runs.
 func (n *Node) Client() *admin.Client { return admin.NewSocketClient(n.cfg.AdminSocket) }
 
