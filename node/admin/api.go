@@ -1,59 +1,8 @@
 // Package admin defines a node's admin API: its JSON types, a Client, a UserClient that signs changes with a user's key,
 // and the admin socket. The handlers are in node/adminapi.
 //
-// The API is served on the admin socket and on the mesh port (ALPN perigee-admin/1). On the mesh, reads require a key
-// that the cluster knows. Usage and logs require an operator key or a key that may deploy the function. Every change is
-// a signed record, so the API grants no authority of its own.
-//
-//	GET  /v1/status               Status; ?cluster=1 adds the problems that only other nodes can see
-//	GET  /v1/history              History; ?function=&key=&limit=, and ?since=&until= in RFC 3339 format
-//	GET  /v1/nodes                []NodeStatus
-//	GET  /v1/revocations          [][]byte, the signed records that prove which nodes are revoked
-//	GET  /v1/functions            []FunctionStatus; ?brief=1 omits the placement verdicts
-//	GET  /v1/functions/{name}     FunctionStatus; 404 with the name's heads if it does not exist
-//	GET  /v1/regions              []perigee.RegionInfo
-//	GET  /v1/rows                 [][]byte, the signed status of each node
-//	GET  /v1/functions/{name}/secrets  []SecretStatus
-//	GET  /v1/functions/{name}/routes   Routes
-//	GET  /v1/functions/{name}/hints    []Problem
-//	GET  /v1/tokens               []TokenStatus
-//	GET  /v1/usage                Usage; ?function= for one
-//	GET  /v1/usage/hours          UsageReport; ?from=&to= in RFC 3339 format, ?by_hour=true, ?function= for one
-//	GET  /v1/budgets              []BudgetState
-//	GET  /v1/traffic              Traffic; ?from=&to= in RFC 3339 format, ?step=&function=&node=, and ?group= for each table
-//	GET  /v1/requests             lines of TailEvent; see TailQuery.Values. With ?id=, a RequestLookup
-//	GET  /v1/functions/{name}/logs  lines of LogEvent; ?since=<Unix ns>&follow=1&node=
-//	POST /v1/plan                 a manifest (JSON) -> placement.Plan against the live cluster
-//	GET  /v1/explain/route        RouteExplanation; ?url=&from=&at=&prefer=&force=
-//	POST /v1/what-if              WhatIf -> placement.Outcome
-//	POST /v1/records              record frames -> Ack
-//	POST /v1/deploy               two record frames, then the bundle -> lines of DeployEvent
-//	ANY  /v1/invoke/{name}/…      the function's own response; the path is forwarded unchanged
-//	GET  /v1/state                State; ?function= for one
-//	ANY  /v1/state/{function}/{bucket}  a request in the guest's bucket protocol; ?uri=/KEY…
-//	GET  /v1/state-export/{function}/{node}/{id}  lines of ExportedKey
-//	GET  /v1/state-replication/{function}  Replication
-//	POST /v1/state-move/{function}     ?to= the new primary
-//	POST /v1/state-auto/{function}     let the primary follow its traffic
-//	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
-//	GET  /v1/state-promote/{function}  the Promotion that a POST would make
-//	POST /v1/state-reinstate/{function}/{node}/{id}  put a set-aside copy back into service
-//	POST /v1/state-replace/{function}  a dump in, ReplacedState out (socket and operators)
-//	POST /v1/state-copy/{function}  a preview's manifest in, CopiedState out
-//	POST /v1/state-discard/{function}/{node}/{id}  delete a set-aside copy
-//	GET  /v1/cron                 []ScheduleStatus; ?function=
-//	GET  /v1/certs                []CertStatus
-//	POST /v1/certs/renew          renew the certificate of ?name= (socket and operators)
-//	POST /v1/certs/import         a CertImport (socket and operators)
-//	GET  /v1/backup               a backup (package storage/backupfile; socket and operators)
-//	GET  /v1/restore              []RestoreNeed (socket and operators)
-//	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
-//	POST /v1/removal-lock         RemovalLock; DELETE releases it (socket and operators)
-//	POST /v1/removal-drain        a DrainOrder in, whether the node has drained out (socket and operators)
-//	POST /v1/drain                stop taking traffic (socket and operators)
-//	POST /v1/upgrade              upgrade in place to ?program= (socket only)
-//
-// A record frame is a big-endian uint32 length followed by that many bytes. Errors are {"error": "…"}.
+// The API is served on the admin socket and on the mesh port (ALPN perigee-admin/1). docs/reference/admin-api.md lists
+// the routes and the keys that may use them, and shows how to connect.
 //
 // The example of package node deploys a function with this package.
 package admin
