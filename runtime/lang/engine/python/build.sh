@@ -2,7 +2,7 @@
 # Builds the Python engine as python.wasm.zst in the current directory. `make new-python-engine` runs this script.
 #
 # The result differs between runs, because componentize-py snapshots a running interpreter. To release it, copy it to
-# runtime/lang/engine, update the constants in python.go and NOTICES, and add its digest to internal/bundle/newkeys.go.
+# runtime/lang/engine, and update the constants in python.go and NOTICES.
 set -euo pipefail
 recipe=$(cd "$(dirname "$0")" && pwd)
 componentize=componentize-py==0.25.1
