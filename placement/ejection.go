@@ -20,9 +20,12 @@ type Ejection struct {
 	consecutiveFailures int
 	lastFailureAt       time.Time // time of the last failure
 	silentSince         time.Time // when the first request of the latest silence was sent
+	earlierSilence      period    // the silence before that, if the node has not responded in between
 	ejectedUntil        time.Time
 	probing             bool // a probe is in flight
 }
+
+type period struct{ start, end time.Time }
 
 // Until returns the time until which the node is ranked behind the others; see Fact.EjectedUntil.
 func (e *Ejection) Until(now time.Time) time.Time {
@@ -51,16 +54,30 @@ func (e *Ejection) Tried() { e.probing = false }
 // Silent records that the node did not accept a request sent at the given time. Requests sent before the last recorded
 // failure do not count again.
 func (e *Ejection) Silent(sent, now time.Time) {
-	beginsSilence := e.consecutiveFailures == 0 || sent.Sub(e.lastFailureAt) > maxSilenceGap
-	if beginsSilence || sent.Before(e.silentSince) {
-		e.silentSince = sent
-	}
+	e.extendSilence(sent)
 	if sent.Before(e.lastFailureAt) {
 		return
 	}
 	e.ejectedUntil = now.Add(min(maxEjectionTime, initialEjectionTime<<min(e.consecutiveFailures, 8)))
 	e.consecutiveFailures++
 	e.lastFailureAt, e.probing = now, false
+}
+
+// extendSilence gives the same result in whichever order the requests that have shared a dial report their failure. The
+// one that was sent last may come first, and suggest a pause that an earlier one then closes.
+func (e *Ejection) extendSilence(sent time.Time) {
+	switch {
+	case e.consecutiveFailures == 0:
+		e.silentSince, e.earlierSilence = sent, period{}
+	case sent.Sub(e.lastFailureAt) > maxSilenceGap:
+		e.earlierSilence = period{e.silentSince, e.lastFailureAt}
+		e.silentSince = sent
+	case sent.Before(e.silentSince):
+		e.silentSince = sent
+		if sent.Sub(e.earlierSilence.end) <= maxSilenceGap && sent.After(e.earlierSilence.start) {
+			e.silentSince = e.earlierSilence.start
+		}
+	}
 }
 
 // Silence returns for how long requests have recently found the node unresponsive, or 0 if it has responded since.

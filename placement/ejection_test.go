@@ -79,7 +79,7 @@ func TestSilenceSpansOnlyFailuresThatFollowEachOther(t *testing.T) {
 	failAfter(0)
 	failAfter(maxSilenceGap)
 	expect("after two failures", 2*time.Second+maxSilenceGap)
-	failAfter(2 * maxSilenceGap)
+	failAfter(3 * maxSilenceGap)
 	expect("after a long pause", time.Second)
 	e.Silent(now.Add(-2*time.Second), now)
 	expect("after an earlier request has failed too", 2*time.Second)
@@ -89,4 +89,18 @@ func TestSilenceSpansOnlyFailuresThatFollowEachOther(t *testing.T) {
 	expect("after a response and a failure", time.Second)
 	now = now.Add(2 * silenceMemory)
 	expect("much later", 0)
+}
+
+func TestSilenceDoesNotDependOnTheOrderOfFailures(t *testing.T) {
+	at := func(ms int) time.Time { return time.Unix(1000, 0).Add(time.Duration(ms) * time.Millisecond) }
+	for _, order := range [][]int{{1500, 2750}, {2750, 1500}} {
+		var e Ejection
+		e.Silent(at(0), at(1400))
+		for _, sent := range order {
+			e.Silent(at(sent), at(2800))
+		}
+		if got := e.Silence(at(2800)); got != 2800*time.Millisecond {
+			t.Errorf("requests sent at %v ms: got a silence of %v, want 2.8s", order, got)
+		}
+	}
 }
