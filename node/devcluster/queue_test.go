@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Messages may arrive at nodes where the function is not allowed. In the benchmark run, eight clients send for a while,
@@ -107,7 +108,7 @@ func engineRate(t *testing.T) float64 {
 	var n atomic.Int64
 	began := time.Now()
 	eight(writes, func() {
-		if _, err := b.Put(&nats.Entry{Key: fmt.Sprint(n.Add(1)), Value: make([]byte, 100)}); err != nil {
+		if _, err := b.Put(&store.Entry{Key: fmt.Sprint(n.Add(1)), Value: make([]byte, 100)}); err != nil {
 			t.Error(err)
 		}
 	})

@@ -31,7 +31,7 @@ func (w *world) writeLegacy(id perigee.NodeID, info nats.Info, entries ...string
 	b := must(e.Create(info))
 	for _, entry := range entries {
 		key, value, put := strings.Cut(entry, "=")
-		must(b.Put(&nats.Entry{Key: key, Value: []byte(value), Removed: !put, Type: "text/x", Time: time.Now(), Version: nats.Version{Number: info.Number}}))
+		must(b.Put(&store.Entry{Key: key, Value: []byte(value), Removed: !put, Type: "text/x", Time: time.Now(), Version: store.Version{Number: info.Number}}))
 	}
 	return b.ID()
 }

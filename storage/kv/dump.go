@@ -19,7 +19,7 @@ import (
 )
 
 // A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
-// nats.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
+// nats.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
 // part, and the last part is read in one transaction, so the dump describes the state at that moment. Backups store the
 // parts unchanged. State with more than buckets has another format (snapshot.go).
 
@@ -198,7 +198,7 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 			})
 			for _, e := range list {
 				header.lastWrite = clustertime.Later(header.lastWrite, e.Time)
-				if err := nats.EncodeEntry(e).Write(entries); err != nil {
+				if err := nats.Write(entries, e); err != nil {
 					return header, err
 				}
 			}

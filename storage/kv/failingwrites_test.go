@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/storage/nats"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
@@ -23,7 +23,7 @@ func TestFailingWritesAreReportedButFailedConditionsAreNot(t *testing.T) {
 		w.setFull("fra-1", true)
 		for range 4 {
 			w.want("fra-1", "PUT", key, "two", 507, "no room")
-			_ = s.Post(w.t.Context(), function, []*nats.Entry{{Key: "mail/1"}})
+			_ = s.Post(w.t.Context(), function, []*store.Entry{{Key: "mail/1"}})
 			time.Sleep(5 * time.Second)
 		}
 		got := s.groups.WriteOutcomes().Failing(time.Now())

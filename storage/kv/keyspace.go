@@ -114,9 +114,9 @@ type natsKeyspace struct {
 	stream interface {
 		ID() string
 		Info() nats.Info
-		Get(key string) (*nats.Entry, error)
-		History(key string) ([]*nats.Entry, error)
-		List(prefix string, from uint64, limit int) ([]*nats.Entry, uint64, error)
+		Get(key string) (*store.Entry, error)
+		History(key string) ([]*store.Entry, error)
+		List(prefix string, from uint64, limit int) ([]*store.Entry, uint64, error)
 	}
 	listings *keyListingCache
 	clock    *clustertime.Clock
@@ -132,10 +132,8 @@ func (k natsKeyspace) get(key string) (*store.Entry, error) {
 	e, err := k.stream.Get(key)
 	if errors.Is(err, nats.ErrNone) {
 		return nil, nil
-	} else if err != nil {
-		return nil, err
 	}
-	return nats.DecodeEntry(e), nil
+	return e, err
 }
 
 func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
@@ -143,11 +141,9 @@ func (k natsKeyspace) getVersion(key, etag string) (*store.Entry, error) {
 }
 
 func (k natsKeyspace) history(key string) ([]*store.Entry, error) {
-	list, err := k.stream.History(key)
-	return nats.DecodeEntries(list), err
+	return k.stream.History(key)
 }
 
 func (k natsKeyspace) scan(r store.Range) ([]*store.Entry, uint64, error) {
-	list, next, err := k.stream.List(r.Prefix, r.From, r.Limit)
-	return nats.DecodeEntries(list), next, err
+	return k.stream.List(r.Prefix, r.From, r.Limit)
 }

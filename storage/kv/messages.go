@@ -37,7 +37,7 @@ const ForgetMessages = time.Hour
 const Undelivered = "undelivered"
 
 const (
-	entriesMediaType        = "application/vnd.perigee.entries" // a sequence of entries in the format of nats.Entry.Write
+	entriesMediaType        = "application/vnd.perigee.entries" // a sequence of entries in the format of nats.Write
 	headerNextPosition      = "Perigee-Next"                    // the position after the entries of a response
 	headerHasMore           = "Perigee-More"                    // "true" if there are entries from that position on
 	maxMessageTransferBytes = nats.MaxValue / 2
@@ -47,7 +47,7 @@ func isQueueMessageRequest(r *http.Request) bool {
 	return strings.TrimPrefix(r.URL.Path, "/") == "" && r.Header.Get("Content-Type") == entriesMediaType
 }
 
-func decodeEntries(data []byte) (list []*nats.Entry, err error) {
+func decodeEntries(data []byte) (list []*store.Entry, err error) {
 	for in := bufio.NewReader(bytes.NewReader(data)); ; {
 		e, err := nats.Read(in)
 		if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -93,7 +93,7 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	list, next, err := k.scan(store.Range{Prefix: q.Get("prefix"), From: from, Limit: maxKeysPerPage, Values: true})
 	var body bytes.Buffer
 	for _, e := range list {
-		err = errors.Join(err, nats.EncodeEntry(e).Write(&body))
+		err = errors.Join(err, nats.Write(&body, e))
 	}
 	from = max(from, next)
 	if next == 0 && k.bucket != nil {
@@ -105,22 +105,22 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 
 // Post adds messages to a function's queues, and returns once they are stored like any other write. It ignores a message
 // whose key exists or was delivered in the last ForgetMessages. After an error, some of them may have been stored.
-func (s *Service) Post(ctx context.Context, function string, list []*nats.Entry) error {
+func (s *Service) Post(ctx context.Context, function string, list []*store.Entry) error {
 	// The caller has checked that the queue is declared, possibly by a revision that is still in its health check.
 	return s.writeMessages(withBucketSettings(ctx, perigee.Bucket{}), http.MethodPost, function, list)
 }
 
 // Settle records the outcome of deliveries: each entry removes a message or replaces it.
-func (s *Service) Settle(ctx context.Context, function string, list []*nats.Entry) error {
+func (s *Service) Settle(ctx context.Context, function string, list []*store.Entry) error {
 	return s.writeMessages(ctx, http.MethodDelete, function, list)
 }
 
-func (s *Service) writeMessages(ctx context.Context, method, function string, list []*nats.Entry) error {
+func (s *Service) writeMessages(ctx context.Context, method, function string, list []*store.Entry) error {
 	for len(list) > 0 {
 		var body bytes.Buffer
 		n := 0
 		for ; n < min(len(list), 4*maxKeysPerPage) && (n == 0 || body.Len()+len(list[n].Value) < maxMessageTransferBytes); n++ {
-			if err := list[n].Write(&body); err != nil {
+			if err := nats.Write(&body, list[n]); err != nil {
 				return err
 			}
 		}
@@ -134,7 +134,7 @@ func (s *Service) writeMessages(ctx context.Context, method, function string, li
 
 // Since returns the messages whose keys have a prefix in write order, starting at the position from. next is the position
 // for the following call, and more reports whether that call would find entries now.
-func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*nats.Entry, next uint64, more bool, err error) {
+func (s *Service) Since(ctx context.Context, function, prefix string, from uint64) (list []*store.Entry, next uint64, more bool, err error) {
 	query := url.Values{"prefix": {prefix}, "from": {strconv.FormatUint(from, 10)}}.Encode()
 	h, body, err := s.requestMessages(ctx, http.MethodGet, function, "", query, nil)
 	if err != nil {
@@ -148,7 +148,7 @@ func (s *Service) Since(ctx context.Context, function, prefix string, from uint6
 }
 
 // Message returns the message with a key, or nil.
-func (s *Service) Message(ctx context.Context, function, key string) (*nats.Entry, error) {
+func (s *Service) Message(ctx context.Context, function, key string) (*store.Entry, error) {
 	_, body, err := s.requestMessages(ctx, http.MethodGet, function, key, "", nil)
 	if e, ok := errors.AsType[*MessageError](err); ok && e.Status == http.StatusNotFound {
 		return nil, nil
@@ -156,7 +156,7 @@ func (s *Service) Message(ctx context.Context, function, key string) (*nats.Entr
 	if err != nil {
 		return nil, err
 	}
-	return &nats.Entry{Key: key, Value: body}, nil
+	return &store.Entry{Key: key, Value: body}, nil
 }
 
 // CountMessages returns the exact number of messages in each of a function's queues that is not empty.

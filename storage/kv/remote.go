@@ -161,7 +161,7 @@ func (s *Service) writeRemote(ctx context.Context, b *nats.RemoteBucket, op *sto
 		}
 		var err error
 		e.Version.Number = b.Info().Number
-		if e.Version.Seq, err = b.Put(nats.EncodeEntry(e), expected); !errors.Is(err, nats.ErrChanged) {
+		if e.Version.Seq, err = b.Put(e, expected); !errors.Is(err, nats.ErrChanged) {
 			result.Version = e.Version
 			return result, failure, err
 		}

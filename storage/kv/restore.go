@@ -182,7 +182,7 @@ func loadDumpPart(db *store.DB, part []byte, mode store.SyncMode) error {
 				if err != nil {
 					return err
 				}
-				tx.Import(b, *nats.DecodeEntry(e))
+				tx.Import(b, *e)
 			}
 		}
 		return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/legacy"
 	"github.com/perigee-edge/perigee/storage/nats"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // This is the only file that uses package legacy. It presents the buckets of an earlier release like current ones until
@@ -122,11 +123,11 @@ func (s *Service) dumpUnconverted(function string, next map[string]uint64) ([]by
 		header.Number = max(header.Number, b.Info().Number+1)
 		one, more := dumpBucket{Name: b.Info().Name, Limits: b.Info().Limits, Next: max(next[b.Info().Name], 1)}, true
 		for more && err == nil && entries.Len() < nats.MaxValue {
-			var list []*nats.Entry
+			var list []*store.Entry
 			var rest uint64
 			list, rest, err = b.Log("", one.Next, maxKeysPerPage)
 			for _, e := range list {
-				err, one.Next = errors.Join(err, e.Write(&entries)), e.Seq+1
+				err, one.Next = errors.Join(err, nats.Write(&entries, e)), e.Position+1
 			}
 			one.Entries, more = one.Entries+len(list), rest > 0
 		}

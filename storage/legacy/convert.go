@@ -201,11 +201,11 @@ func (s *Reader) copyBucket(ctx context.Context, from *nats.Bucket, to *store.DB
 			return 0, io.EOF
 		}
 
-		var page []*nats.Entry
+		var page []*store.Entry
 		if page, position, err = from.Log("", position, entriesPerPage); err != nil {
 			return 0, err
 		}
-		for _, e := range nats.DecodeEntries(page) {
+		for _, e := range page {
 			tx.Import(b, *e)
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64 // a rough size with overhead is enough for Load's batches and the disk check
@@ -255,7 +255,7 @@ func newEntryDigest() *entryDigest { return &entryDigest{hash: sha256.New()} }
 
 func (d *entryDigest) add(e *store.Entry) {
 	fmt.Fprintln(d.hash, e.Position)
-	_ = nats.EncodeEntry(e).Write(d.hash) // a hash never fails
+	_ = nats.Write(d.hash, e) // a hash never fails
 	d.entries, d.maxGeneration = d.entries+1, max(d.maxGeneration, e.Version.Number)
 }
 

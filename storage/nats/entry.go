@@ -5,31 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/perigee-edge/perigee/storage/store"
 )
-
-// Entry is a key's value or tombstone, with its metadata.
-type Entry struct {
-	Key     string
-	Version Version
-	Time    time.Time // when it was written
-	Type    string    // media type of the value; "" if unspecified
-	Removed bool      // the entry is a tombstone, and Time is when the key was deleted
-	Quiet   bool      // the write is not reported to the bucket's change feed
-	Value   []byte
-
-	Seq uint64 // sequence number of the write in the local stream
-}
-
-// Version identifies a write to a key. Versions are unique across changes of the primary.
-type Version struct {
-	Number uint64 // generation of the primary that accepted the write
-	Seq    uint64 // sequence number on that primary
-}
-
-// Before reports whether v is older than other.
-func (v Version) Before(other Version) bool {
-	return v.Number < other.Number || (v.Number == other.Number && v.Seq < other.Seq)
-}
 
 // The first byte of a message gives its format, which distinguishes values from tombstones.
 const (
@@ -40,7 +18,7 @@ const (
 
 // encode returns an entry as a message: format byte, uvarint number, uvarint seq, uvarint time in Unix milliseconds,
 // uvarint length and media type, value. Seq and time are 0 if the local server assigns them.
-func (e *Entry) encode() []byte {
+func encode(e *store.Entry) []byte {
 	b := make([]byte, 0, 40+len(e.Type)+len(e.Value))
 	if e.Removed {
 		b = append(b, formatTombstone)
@@ -65,15 +43,15 @@ func (e *Entry) encode() []byte {
 var errCorrupt = errors.New("the stored entry is corrupt")
 
 // decode parses a message that the server stored with the given sequence number and time.
-func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) {
+func decode(key string, b []byte, seq uint64, stored time.Time) (*store.Entry, error) {
 	if len(b) == 0 || (b[0]&^flagSkipChangeFeed != formatValue && b[0]&^flagSkipChangeFeed != formatTombstone) {
 		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
-	e := &Entry{
-		Key:     key,
-		Removed: b[0]&^flagSkipChangeFeed == formatTombstone,
-		Quiet:   b[0]&flagSkipChangeFeed != 0,
-		Seq:     seq,
+	e := &store.Entry{
+		Key:      key,
+		Removed:  b[0]&^flagSkipChangeFeed == formatTombstone,
+		Quiet:    b[0]&flagSkipChangeFeed != 0,
+		Position: seq,
 	}
 	var fields [4]uint64
 	b = b[1:]
@@ -87,7 +65,7 @@ func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) 
 	if fields[3] > uint64(len(b)) {
 		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
-	e.Version, e.Time = Version{fields[0], fields[1]}, time.UnixMilli(int64(fields[2])).UTC()
+	e.Version, e.Time = store.Version{Number: fields[0], Seq: fields[1]}, time.UnixMilli(int64(fields[2])).UTC()
 	if e.Version.Seq == 0 {
 		e.Version.Seq = seq
 	}
@@ -95,5 +73,6 @@ func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) 
 		e.Time = stored.UTC().Truncate(time.Millisecond)
 	}
 	e.Type, e.Value = string(b[:fields[3]]), b[fields[3]:]
+	e.Size = len(e.Value)
 	return e, nil
 }

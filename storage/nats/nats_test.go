@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 func open(t testing.TB, dir string) *Engine {
@@ -31,7 +32,7 @@ func TestKeysWithArbitraryBytesAreReadableAfterReopen(t *testing.T) {
 	}
 	keys := []string{"a", "a/b", "a//b", "/", "//", "a/", "Grüße.*>", "=", "\x00 \xff", strings.Repeat("/ü", 340), "$JS/x"}
 	for i, key := range keys {
-		seq, err := b.Put(&Entry{Key: key, Type: "text/plain", Value: []byte(key), Version: Version{Number: 3}})
+		seq, err := b.Put(&store.Entry{Key: key, Type: "text/plain", Value: []byte(key), Version: store.Version{Number: 3}})
 		if err != nil || seq != uint64(i+1) {
 			t.Fatalf("%q: %d, %v", key, seq, err)
 		}
@@ -50,7 +51,7 @@ func TestKeysWithArbitraryBytesAreReadableAfterReopen(t *testing.T) {
 	b = e.Buckets()[0]
 	for i, key := range keys {
 		got, err := b.Get(key)
-		if err != nil || string(got.Value) != key || got.Key != key || got.Version != (Version{3, uint64(i + 1)}) || got.Type != "text/plain" || time.Since(got.Time) > time.Hour {
+		if err != nil || string(got.Value) != key || got.Key != key || got.Version != (store.Version{Number: 3, Seq: uint64(i + 1)}) || got.Type != "text/plain" || time.Since(got.Time) > time.Hour {
 			t.Errorf("%q: %+v, %v", key, got, err)
 		}
 	}
@@ -78,13 +79,13 @@ func TestFullBucketRefusesWritesButAllowsDeletes(t *testing.T) {
 	n := 0
 	for err == nil {
 		n++
-		_, err = b.Put(&Entry{Key: fmt.Sprint(n), Value: make([]byte, 5000)})
+		_, err = b.Put(&store.Entry{Key: fmt.Sprint(n), Value: make([]byte, 5000)})
 	}
 	if !errors.Is(err, ErrFull) || n < 5 {
 		t.Fatalf("write %d: %v", n, err)
 	}
 	for i := 1; i < n; i++ {
-		if _, err := b.Put(&Entry{Key: fmt.Sprint(i), Removed: true}); err != nil {
+		if _, err := b.Put(&store.Entry{Key: fmt.Sprint(i), Removed: true}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -96,7 +97,7 @@ func BenchmarkPut(b *testing.B) {
 		b.Fatal(err)
 	}
 	for i := 0; b.Loop(); i++ {
-		if _, err := bucket.Put(&Entry{Key: fmt.Sprint(i % 1000), Value: make([]byte, 100)}); err != nil {
+		if _, err := bucket.Put(&store.Entry{Key: fmt.Sprint(i % 1000), Value: make([]byte, 100)}); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -107,7 +108,7 @@ func BenchmarkGet(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	if _, err := bucket.Put(&Entry{Key: "a", Value: make([]byte, 100)}); err != nil {
+	if _, err := bucket.Put(&store.Entry{Key: "a", Value: make([]byte, 100)}); err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {
@@ -121,16 +122,16 @@ func BenchmarkGet(b *testing.B) {
 func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: 1}}))
 	for i := range 1500 {
-		must(b.publish(b.encodeMessage(&Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})))
+		must(b.publish(b.encodeMessage(&store.Entry{Key: fmt.Sprintf("user/%d/%d", i%100, i%1200)})))
 	}
-	all := func(read func(string, uint64, int) ([]*Entry, uint64, error), prefix string) (places []uint64) {
+	all := func(read func(string, uint64, int) ([]*store.Entry, uint64, error), prefix string) (places []uint64) {
 		for from := uint64(1); from > 0; {
 			page, next, err := read(prefix, from, 5)
 			if err != nil || len(page) > 5 {
 				t.Fatal(len(page), err)
 			}
 			for _, e := range page {
-				places = append(places, e.Seq)
+				places = append(places, e.Position)
 			}
 			from = next
 		}
@@ -146,9 +147,9 @@ func TestListingByPrefixGivesSameEntriesWithAndWithoutIndex(t *testing.T) {
 func TestHistoryReturnsValuesLargerThanPage(t *testing.T) {
 	b := must(open(t, t.TempDir()).Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: 3}}))
 	for range 5 {
-		must(b.Put(&Entry{Key: "a", Value: make([]byte, 3<<20)}))
+		must(b.Put(&store.Entry{Key: "a", Value: make([]byte, 3<<20)}))
 	}
-	if list := must(b.History("a")); len(list) != 4 || list[3].Seq != 5 {
+	if list := must(b.History("a")); len(list) != 4 || list[3].Position != 5 {
 		t.Errorf("%d entries", len(list))
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // RemoteConfig describes how to connect to an external NATS cluster with JetStream.
@@ -221,7 +222,7 @@ func (b *RemoteBucket) Size() (Size, error) {
 }
 
 // Get is like Bucket.Get.
-func (b *RemoteBucket) Get(key string) (*Entry, error) {
+func (b *RemoteBucket) Get(key string) (*store.Entry, error) {
 	e, err := b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + keyToSubject(key)})
 	if errors.Is(err, ErrNone) && isUnencodedNATSKey(key) {
 		return b.get(server.JSApiMsgGetRequest{LastFor: b.subjectPrefix() + key})
@@ -229,7 +230,7 @@ func (b *RemoteBucket) Get(key string) (*Entry, error) {
 	return e, err
 }
 
-func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
+func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*store.Entry, error) {
 	var answer struct{ Message server.StoredMsg }
 	err := b.call("STREAM.MSG.GET", request, &answer)
 	if server.IsNatsErr(err, server.JSNoMessageFoundErr) {
@@ -242,14 +243,15 @@ func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Entry{
-		Key:     b.key(m.Subject),
-		Version: Version{Number: b.info.Number, Seq: m.Sequence},
-		Seq:     m.Sequence,
-		Time:    m.Time.UTC(),
-		Type:    h.Get("Content-Type"),
-		Removed: h.Get(headerOperation)+h.Get(server.JSMarkerReason) != "",
-		Value:   m.Data,
+	return &store.Entry{
+		Key:      b.key(m.Subject),
+		Version:  store.Version{Number: b.info.Number, Seq: m.Sequence},
+		Position: m.Sequence,
+		Time:     m.Time.UTC(),
+		Type:     h.Get("Content-Type"),
+		Removed:  h.Get(headerOperation)+h.Get(server.JSMarkerReason) != "",
+		Value:    m.Data,
+		Size:     len(m.Data),
 	}, nil
 }
 
@@ -257,7 +259,7 @@ func (b *RemoteBucket) get(request server.JSApiMsgGetRequest) (*Entry, error) {
 const maxRemotePageEntries = 100
 
 // List is like Bucket.List.
-func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*Entry, next uint64, err error) {
+func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*store.Entry, next uint64, err error) {
 	list, next, err = readPage(b.nextEntry, b.filter(prefix), from, min(limit, maxRemotePageEntries))
 	if b.hasUnencodedKeys.Load() { // skip a key written by another NATS client if Perigee's encoding of that key exists too
 		return filterCurrentEntries(b, withPrefix(list, prefix)), next, err
@@ -266,7 +268,7 @@ func (b *RemoteBucket) List(prefix string, from uint64, limit int) (list []*Entr
 }
 
 // History is like Bucket.History.
-func (b *RemoteBucket) History(key string) ([]*Entry, error) {
+func (b *RemoteBucket) History(key string) ([]*store.Entry, error) {
 	subject, err := b.subject(key)
 	if err != nil {
 		return nil, err
@@ -274,13 +276,13 @@ func (b *RemoteBucket) History(key string) ([]*Entry, error) {
 	return readAll(b.nextEntry, subject)
 }
 
-func (b *RemoteBucket) nextEntry(filter string, from uint64) (*Entry, error) {
+func (b *RemoteBucket) nextEntry(filter string, from uint64) (*store.Entry, error) {
 	return b.get(server.JSApiMsgGetRequest{Seq: from, NextFor: filter})
 }
 
 // Put writes an entry and returns its sequence number. If after is not nil, the key's latest entry must have that
 // sequence number, or 0 if the key must not exist. Otherwise Put returns ErrChanged.
-func (b *RemoteBucket) Put(e *Entry, after *uint64) (uint64, error) {
+func (b *RemoteBucket) Put(e *store.Entry, after *uint64) (uint64, error) {
 	subject, err := b.subject(e.Key)
 	if err != nil {
 		return 0, err

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 func must[T any](v T, err error) T {
@@ -31,7 +32,7 @@ const keys = 9
 func filled(e *Engine) *Bucket {
 	b := must(e.Create(Info{Function: "f", Name: "b"}))
 	for i := range keys {
-		m := b.encodeMessage(&Entry{Key: fmt.Sprint("key", i), Value: []byte("v")})
+		m := b.encodeMessage(&store.Entry{Key: fmt.Sprint("key", i), Value: []byte("v")})
 		if i > keys/2 {
 			m.Header.Set("A", "b")
 		}
@@ -106,7 +107,7 @@ func TestBitFlipLosesOnlyOneEntry(t *testing.T) {
 						t.Fatalf("has %s, damaged at %d", got, b.Damaged())
 					}
 					for i := range keys {
-						if seq := must(b.Put(&Entry{Key: fmt.Sprint("key", i), Value: []byte("n")})); seq <= keys && !crashed {
+						if seq := must(b.Put(&store.Entry{Key: fmt.Sprint("key", i), Value: []byte("n")})); seq <= keys && !crashed {
 							t.Fatalf("place %d is given twice", seq)
 						}
 					}
@@ -152,7 +153,7 @@ func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 				b.scrub(t.Context(), time.Now())
 			}
 			poll.Until(t, "a write", func() bool {
-				_, err := b.Put(&Entry{Key: "key0", Value: []byte("n")})
+				_, err := b.Put(&store.Entry{Key: "key0", Value: []byte("n")})
 				return err == nil
 			})
 			poll.Until(t, "a repair", func() bool { return b.Damaged() != 0 })
@@ -167,8 +168,8 @@ func TestCorruptionWhileOpenIsRepaired(t *testing.T) {
 func TestWritesAfterACorruptTimestampSurviveARestart(t *testing.T) {
 	dir := t.TempDir()
 	b := damagedWhileOpen(t, Config{Dir: dir}, 1, 13)
-	must(b.Put(&Entry{Key: "key0", Value: []byte("n")}))
-	must(b.Put(&Entry{Key: "key1", Value: []byte("n")}))
+	must(b.Put(&store.Entry{Key: "key0", Value: []byte("n")}))
+	must(b.Put(&store.Entry{Key: "key1", Value: []byte("n")}))
 	b.engine.Close()
 
 	if got := values(open(t, dir).Buckets()[0]); got != "nnvvvvvvv" {
@@ -196,7 +197,7 @@ func TestTombstonesExpireWithoutResurrectingValues(t *testing.T) {
 		e := open(t, t.TempDir())
 		b := must(e.Create(Info{Function: "f", Name: "b", Limits: perigee.BucketLimits{History: history}}))
 		large := make([]byte, 3<<20) // each such value starts a new block
-		for _, entry := range []*Entry{
+		for _, entry := range []*store.Entry{
 			{Key: "stays", Value: large}, {Key: "beside it", Value: []byte("v")}, {Key: "alone", Value: large}, {Key: "last", Value: large},
 			{Key: "beside it", Removed: true}, {Key: "alone", Removed: true},
 		} {

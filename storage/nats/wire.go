@@ -7,14 +7,16 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Write serializes an entry for another node: uvarint length and key, uvarint length and message. The message contains
 // the entry's version and time, so that they are the same on every node.
-func (e *Entry) Write(w io.Writer) error {
+func Write(w io.Writer, e *store.Entry) error {
 	b := binary.AppendUvarint(nil, uint64(len(e.Key)))
 	b = append(b, e.Key...)
-	m := e.encode()
+	m := encode(e)
 	b = binary.AppendUvarint(b, uint64(len(m)))
 	if _, err := w.Write(b); err != nil {
 		return err
@@ -24,7 +26,7 @@ func (e *Entry) Write(w io.Writer) error {
 }
 
 // Read reads an entry that Write serialized. It returns io.EOF at the end of the input.
-func Read(r *bufio.Reader) (*Entry, error) {
+func Read(r *bufio.Reader) (*store.Entry, error) {
 	key, err := readLengthPrefixed(r, 1<<16)
 	if err != nil {
 		return nil, err

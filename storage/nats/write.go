@@ -10,13 +10,14 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // Nodes no longer write to the embedded server. Put remains so that tests can make the data of release 0.2.
 
 // Put writes an entry to disk and returns its sequence number. After an error other than ErrFull, the entry may or may
 // not have been written.
-func (b *Bucket) Put(e *Entry) (uint64, error) {
+func (b *Bucket) Put(e *store.Entry) (uint64, error) {
 	began := time.Now()
 	seq, err := b.publish(b.encodeMessage(e))
 	if errors.Is(err, ErrFull) && e.Removed { // a deletion frees space, so it must succeed in a full bucket
@@ -48,9 +49,9 @@ func (b *Bucket) verifyWrite(key string, since time.Time) error {
 }
 
 // encodeMessage converts an entry to a NATS message.
-func (b *Bucket) encodeMessage(e *Entry) *nats.Msg {
+func (b *Bucket) encodeMessage(e *store.Entry) *nats.Msg {
 	m := nats.NewMsg(b.subject(e.Key))
-	m.Data = e.encode()
+	m.Data = encode(e)
 	if forget := b.Info().Limits.Forget; e.Removed && forget > 0 {
 		m.Header.Set("Nats-TTL", forget.String())
 	}

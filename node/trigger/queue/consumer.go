@@ -16,8 +16,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 const (
@@ -43,7 +43,7 @@ type consumer struct {
 
 	inFlight         atomic.Int64                         // requests; each one subtracts itself when it ends
 	slotFreed        chan struct{}                        // signals that inFlight has fallen
-	deliveryOutcomes chan *nats.Entry                     // closed by run once no request is in flight
+	deliveryOutcomes chan *store.Entry                    // closed by run once no request is in flight
 	outcomeBytes     *semaphore.Weighted                  // held for each rewritten message until it is stored
 	sendAsync        func(r deliveryRequest, done func()) // delivers in a new goroutine
 }
@@ -70,7 +70,7 @@ func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 		messagesAwaitingTrigger: map[string]time.Time{},
 		messagesAwaitingLease:   map[string]time.Time{},
 		slotFreed:               make(chan struct{}, 1),
-		deliveryOutcomes:        make(chan *nats.Entry, maxDeliveryResultsPerWrite),
+		deliveryOutcomes:        make(chan *store.Entry, maxDeliveryResultsPerWrite),
 		outcomeBytes:            semaphore.NewWeighted(maxPendingResultBytes),
 	}
 }
@@ -109,7 +109,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 		// node without a replica, and then every round must read.
 		readAt := time.Now()
 		written := c.cfg.State.News(c.function)
-		var list []*nats.Entry
+		var list []*store.Entry
 		var err error
 		next, more := from, false
 		if written == nil || written != readUpTo { // a needless read would wake the function's replicas
@@ -193,7 +193,7 @@ func (c *consumer) waitForWork(ctx context.Context, written <-chan struct{}) {
 
 // scheduleMessage delivers a stored message, or schedules it if it is not due yet. If hold is set, an upgrade is in
 // progress, and a message that is due waits for the previous process to exit.
-func (c *consumer) scheduleMessage(ctx context.Context, e *nats.Entry, hold bool) {
+func (c *consumer) scheduleMessage(ctx context.Context, e *store.Entry, hold bool) {
 	delete(c.messagesAwaitingUpgrade, e.Key)
 	delete(c.messagesAwaitingTrigger, e.Key)
 	delete(c.messagesAwaitingLease, e.Key)

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 const (
@@ -173,7 +173,7 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 	fate := m.After(status, after, retryLimit, time.Now().UTC())
 	c.countAttempt(fate)
 	if fate == queueformat.Done {
-		c.deliveryOutcomes <- &nats.Entry{Key: m.key, Removed: true}
+		c.deliveryOutcomes <- &store.Entry{Key: m.key, Removed: true}
 		return
 	}
 	value, err := m.Encode()
@@ -183,13 +183,13 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 	}
 	_ = c.outcomeBytes.Acquire(context.Background(), int64(len(value))) // the writer runs until all deliveries have ended
 	if fate == queueformat.Again {
-		c.deliveryOutcomes <- &nats.Entry{Key: m.key, Value: value}
+		c.deliveryOutcomes <- &store.Entry{Key: m.key, Value: value}
 		return
 	}
 	c.log.Warn("message dead-lettered; see `perigee queue peek --dead`", "function", c.function, "queue", c.queueName, "id", m.ID, "status", m.Status)
 	// The dead letter is written first, so that a crash in between cannot lose the message.
-	c.deliveryOutcomes <- &nats.Entry{Key: m.Key(queueformat.Dead(c.queueName)), Value: value}
-	c.deliveryOutcomes <- &nats.Entry{Key: m.key, Removed: true, Type: kv.Undelivered}
+	c.deliveryOutcomes <- &store.Entry{Key: m.Key(queueformat.Dead(c.queueName)), Value: value}
+	c.deliveryOutcomes <- &store.Entry{Key: m.key, Removed: true, Type: kv.Undelivered}
 }
 
 // runDeliveryResultWriter stores the results of delivery attempts until their channel is closed. It retries failed
@@ -214,8 +214,8 @@ func (c *consumer) runDeliveryResultWriter(ctx, runnerCtx context.Context) {
 }
 
 // collectResults returns the results for one write, and the size of their values.
-func (c *consumer) collectResults(first *nats.Entry) (list []*nats.Entry, size int) {
-	list, size = []*nats.Entry{first}, len(first.Value)
+func (c *consumer) collectResults(first *store.Entry) (list []*store.Entry, size int) {
+	list, size = []*store.Entry{first}, len(first.Value)
 	flush := time.After(deliveryResultFlushDelay)
 
 	for len(list) < maxDeliveryResultsPerWrite && size < maxResultBytesPerWrite {
@@ -232,7 +232,7 @@ func (c *consumer) collectResults(first *nats.Entry) (list []*nats.Entry, size i
 	return list, size
 }
 
-func (c *consumer) storeDeliveryResults(runnerCtx context.Context, list []*nats.Entry) error {
+func (c *consumer) storeDeliveryResults(runnerCtx context.Context, list []*store.Entry) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(runnerCtx), writeTimeout)
 	defer cancel()
 	err := c.cfg.State.Settle(ctx, c.function, list)

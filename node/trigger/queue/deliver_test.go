@@ -18,8 +18,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 const mailURL = "http://mail.queue.internal/"
@@ -241,7 +241,7 @@ func TestMessagesSurviveQueueRename(t *testing.T) {
 // slowLog makes a scan time out, as a large backlog does.
 type slowLog struct{ *storagetest.Node }
 
-func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*nats.Entry, uint64, bool, error) {
+func (s slowLog) Since(ctx context.Context, function, prefix string, from uint64) ([]*store.Entry, uint64, bool, error) {
 	time.Sleep(maxScanTimeForOldest)
 	return s.Service.Since(ctx, function, prefix, from)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/storage/nats"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // A delivery can outlast its node's time as the primary. A long one therefore keeps postponing its messages, so that the next
@@ -65,7 +65,7 @@ func (c *consumer) withLease(runnerCtx context.Context, messages []storedMessage
 
 // postpone stores messages with another due time.
 func (c *consumer) postpone(ctx context.Context, messages []storedMessage, due time.Time) error {
-	var list []*nats.Entry
+	var list []*store.Entry
 	for _, m := range messages {
 		postponed := *m.Message
 		postponed.Due = due.UTC()
@@ -74,7 +74,7 @@ func (c *consumer) postpone(ctx context.Context, messages []storedMessage, due t
 		if err != nil {
 			return err
 		}
-		list = append(list, &nats.Entry{Key: m.key, Value: value})
+		list = append(list, &store.Entry{Key: m.key, Value: value})
 	}
 	return c.storeDeliveryResults(ctx, list)
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // List reads messages to find the oldest one of each queue, within these limits. The counts come from the storage.
@@ -45,7 +45,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []admin.QueueSt
 		}
 	}
 
-	observe := func(e *nats.Entry, m *queueformat.Message) {
+	observe := func(e *store.Entry, m *queueformat.Message) {
 		queueName, _, _ := strings.Cut(e.Key, "/")
 		live, dead := queueformat.Live(queueName) // the dead letters of NAME are in the queue NAME.dead
 		if byName[live] == nil {
@@ -70,7 +70,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []admin.QueueSt
 	counts, err := r.cfg.State.CountMessages(ctx, fn.Name)
 	end, read, more := time.Now().Add(maxScanTimeForOldest), 0, false
 	if err == nil {
-		err = r.scanMessages(ctx, fn.Name, "", func(e *nats.Entry, m *queueformat.Message) bool {
+		err = r.scanMessages(ctx, fn.Name, "", func(e *store.Entry, m *queueformat.Message) bool {
 			observe(e, m)
 			read++
 			more = read == maxMessagesScannedForOldest || time.Now().After(end)
@@ -84,7 +84,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []admin.QueueSt
 		s := byName[live]
 		unseen := s == nil || (!dead && s.Oldest == nil)
 		if more && err == nil && unseen {
-			err = r.scanMessages(ctx, fn.Name, queueformat.Prefix(name), func(e *nats.Entry, m *queueformat.Message) bool { observe(e, m); return false })
+			err = r.scanMessages(ctx, fn.Name, queueformat.Prefix(name), func(e *store.Entry, m *queueformat.Message) bool { observe(e, m); return false })
 		}
 	}
 
@@ -126,9 +126,9 @@ func httpStatusForError(err error) int {
 }
 
 // scanMessages calls f for each message whose key starts with prefix, in write order, until f returns false.
-func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*nats.Entry, *queueformat.Message) bool) error {
+func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f func(*store.Entry, *queueformat.Message) bool) error {
 	for next, more := uint64(1), true; more; {
-		var list []*nats.Entry
+		var list []*store.Entry
 		var err error
 		if list, next, more, err = r.cfg.State.Since(ctx, function, prefix, next); err != nil {
 			return err
@@ -149,7 +149,7 @@ func (r *Runner) scanMessages(ctx context.Context, function, prefix string, f fu
 // Peek returns up to limit messages from the start of a queue.
 func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int) ([]admin.QueuedMessage, error) {
 	out := []admin.QueuedMessage{}
-	err := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(_ *nats.Entry, m *queueformat.Message) bool {
+	err := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(_ *store.Entry, m *queueformat.Message) bool {
 		w := admin.QueuedMessage{Message: *m}
 		if utf8.Valid(m.Body) {
 			text := string(m.Body)
@@ -167,34 +167,34 @@ func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int
 // empty, it moves all of them.
 func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
 	declared := r.triggers(function).Declared()
-	return r.rewriteMessages(ctx, function, queueformat.Dead(queueName), ids, func(e *nats.Entry, m *queueformat.Message) ([]*nats.Entry, error) {
+	return r.rewriteMessages(ctx, function, queueformat.Dead(queueName), ids, func(e *store.Entry, m *queueformat.Message) ([]*store.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
 			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()
-		return []*nats.Entry{{Key: m.Key(queueName), Value: value}, {Key: e.Key, Removed: true}}, err
+		return []*store.Entry{{Key: m.Key(queueName), Value: value}, {Key: e.Key, Removed: true}}, err
 	})
 }
 
 // Purge deletes messages from a queue and returns their number. If ids is empty, it deletes all of them.
 func (r *Runner) Purge(ctx context.Context, function, queueName string, ids []string) (int, error) {
-	return r.rewriteMessages(ctx, function, queueName, ids, func(e *nats.Entry, _ *queueformat.Message) ([]*nats.Entry, error) {
-		return []*nats.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
+	return r.rewriteMessages(ctx, function, queueName, ids, func(e *store.Entry, _ *queueformat.Message) ([]*store.Entry, error) {
+		return []*store.Entry{{Key: e.Key, Removed: true, Type: kv.Undelivered}}, nil
 	})
 }
 
 // rewriteMessages calls f for each selected message and writes the resulting entries in groups.
-func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*nats.Entry, *queueformat.Message) ([]*nats.Entry, error)) (n int, err error) {
-	var list []*nats.Entry
+func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string, ids []string, f func(*store.Entry, *queueformat.Message) ([]*store.Entry, error)) (n int, err error) {
+	var list []*store.Entry
 	began := time.Now()
 	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a timestamp in the future was written before the clock was set back
-	failed := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(e *nats.Entry, m *queueformat.Message) bool {
+	failed := r.scanMessages(ctx, function, queueformat.Prefix(queueName), func(e *store.Entry, m *queueformat.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
 		if (len(ids) > 0 && !named) || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true
 		}
-		var some []*nats.Entry
+		var some []*store.Entry
 		if some, err = f(e, m); err != nil {
 			return false
 		}

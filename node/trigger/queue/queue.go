@@ -20,16 +20,16 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // State stores messages. *kv.Service implements it.
 type State interface {
-	Post(ctx context.Context, function string, list []*nats.Entry) error
-	Settle(ctx context.Context, function string, list []*nats.Entry) error
-	Since(ctx context.Context, function, prefix string, from uint64) (list []*nats.Entry, next uint64, more bool, err error)
-	Message(ctx context.Context, function, key string) (*nats.Entry, error)
+	Post(ctx context.Context, function string, list []*store.Entry) error
+	Settle(ctx context.Context, function string, list []*store.Entry) error
+	Since(ctx context.Context, function, prefix string, from uint64) (list []*store.Entry, next uint64, more bool, err error)
+	Message(ctx context.Context, function, key string) (*store.Entry, error)
 	CountMessages(ctx context.Context, function string) (map[string]int, error)
 	News(function string) <-chan struct{}
 }
@@ -102,7 +102,7 @@ type Message struct {
 // may have been stored; sending all of them again is safe if they have IDs.
 func (r *Runner) Send(ctx context.Context, function, queueName string, list ...Message) error {
 	now := time.Now().UTC()
-	out := make([]*nats.Entry, 0, len(list))
+	out := make([]*store.Entry, 0, len(list))
 	for _, m := range list {
 		one := &queueformat.Message{ID: cmp.Or(m.ID, queueformat.NewID()), Header: withTrace(ctx, m.Header), Sent: now, Body: m.Body}
 		if m.Delay > 0 { // a zero Due is immediate, even if the primary's clock is behind
@@ -115,7 +115,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 		if len(m.Body) > queueformat.MaxMessage {
 			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queueformat.MaxMessage)}
 		}
-		out = append(out, &nats.Entry{Key: one.Key(queueName), Value: value})
+		out = append(out, &store.Entry{Key: one.Key(queueName), Value: value})
 	}
 	return r.cfg.State.Post(ctx, function, out)
 }

@@ -23,8 +23,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/queueformat"
+	"github.com/perigee-edge/perigee/storage/store"
 )
 
 // world is a function with triggers, on a node that stores its state on disk.
@@ -416,7 +416,7 @@ func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 			defer mu.Unlock()
 			came[queueformat.DecodeAttribute(r.Header.Get("Ce-Id"))] = time.Since(began)
 		}, perigee.Trigger{Queue: "mail"})
-		var list []*nats.Entry
+		var list []*store.Entry
 		for id, m := range map[string]queueformat.Message{
 			"set back":             {Sent: began.Add(time.Hour)},
 			"set forward":          {Sent: began.Add(-time.Hour)},
@@ -428,7 +428,7 @@ func TestClockJumpDoesNotPostponeMessagesSentWithoutDelay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			list = append(list, &nats.Entry{Key: m.Key("mail"), Value: value})
+			list = append(list, &store.Entry{Key: m.Key("mail"), Value: value})
 		}
 		if err := w.state.Post(t.Context(), "digest", list); err != nil {
 			t.Fatal(err)
