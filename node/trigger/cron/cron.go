@@ -18,29 +18,16 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest/schedule"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Config holds the dependencies of a Runner.
 type Config struct {
-	Self    perigee.NodeID
-	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
-	Resting func() bool                           // reports that a new process has taken over during an upgrade
+	trigger.Config
 
 	Bucket func(function, name string) kv.Bucket // see kv.Service.Bucket
 	Serve  trigger.Serve
-
-	Logger *slog.Logger // default slog.Default()
-
-	// Led is group.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
-	Led func() map[string]uint64
-
-	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
-	// nil, those of the live revision do.
-	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 }
 
 // Runner runs the schedules that are assigned to this node. Its methods are safe for concurrent use.
@@ -102,7 +89,7 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 	}
 	v := r.cfg.View()
 	for _, name := range r.led.Functions(v) {
-		for _, t := range r.triggers(name).Active() {
+		for _, t := range r.cfg.Triggers(name).Active() {
 			if t.Cron != "" {
 				out[scheduledJob{name, t}] = true
 			}
@@ -114,7 +101,7 @@ func (r *Runner) assignedJobs() map[scheduledJob]bool {
 // nextStep decides when a schedule runs next. If the schedule was removed and added again, or paused and resumed, the
 // runs missed in between are not caught up. started is when this node took the schedule over.
 func (r *Runner) nextStep(j scheduledJob, s *schedule.Schedule, last *schedule.Run, started, now time.Time) schedule.Step {
-	triggers := r.triggers(j.function)
+	triggers := r.cfg.Triggers(j.function)
 	since, added := triggers.DeployedSince(j.trigger)
 
 	// Unless the trigger is known to have been added, it may be older than since.
@@ -327,10 +314,4 @@ func Trigger(r *http.Request, function, scheduleID string, scheduledAt time.Time
 		r.Header[name] = values
 	}
 	return r
-}
-
-// triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) trigger.FunctionTriggers {
-	v := r.cfg.View()
-	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

@@ -51,7 +51,7 @@ func (r *Runner) migrateCursor(ctx context.Context, j eventSubscription) error {
 	switch {
 	case err != nil:
 	case j == unique && atUnique.etag == "" && atShort.etag != "":
-		if _, added := r.triggers(j.function).DeployedSince(j.trigger); added && !r.wasLastUserOfQueueName(j) {
+		if _, added := r.cfg.Triggers(j.function).DeployedSince(j.trigger); added && !r.wasLastUserOfQueueName(j) {
 			break // the cursor belongs to the other trigger, and may be past this one's first events
 		}
 		err = r.writeCursor(ctx, unique, atUnique, atShort.position)

@@ -17,30 +17,17 @@ import (
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
 
 // Config holds the dependencies of a Runner.
 type Config struct {
-	Self    perigee.NodeID
-	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{} // signals changes of the View, and is closed when the context is canceled
-	Resting func() bool                           // reports that a new process has taken over during an upgrade
+	trigger.Config
 
 	Bucket  func(function, name string) kv.Bucket                                         // see kv.Service.Bucket
 	Written func(function, bucket string) <-chan struct{}                                 // closed at the next write; nil if another process or node owns the bucket
 	Send    func(ctx context.Context, function, line string, list ...queue.Message) error // enqueues messages
-
-	Logger *slog.Logger // default slog.Default()
-
-	// Led is group.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
-	Led func() map[string]uint64
-
-	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
-	// nil, those of the live revision do.
-	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 
 	// Problems returns the problems that a revision may see, or false if they are not known yet. If it is nil, there are
 	// no problem events.
@@ -105,7 +92,7 @@ func (r *Runner) assignedSubscriptions() map[eventSubscription]eventSource {
 	}
 	v := r.cfg.View()
 	for _, name := range r.led.Functions(v) {
-		for _, t := range r.triggers(name).Active() {
+		for _, t := range r.cfg.Triggers(name).Active() {
 			if find := r.eventSourceFor(&t.Trigger); find != nil {
 				out[eventSubscription{name, t}] = find
 			}
@@ -186,12 +173,6 @@ func (r *Runner) enqueueNewEvents(ctx context.Context, j eventSubscription, find
 		err = r.writeCursor(ctx, j, n, next)
 	}
 	return next, more, err
-}
-
-// triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) trigger.FunctionTriggers {
-	v := r.cfg.View()
-	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }
 
 func (r *Runner) bucket(function, name string) kv.Bucket {

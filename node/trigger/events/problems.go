@@ -35,7 +35,7 @@ func (s *problemSource) poll(ctx context.Context, j eventSubscription, position 
 	}
 	cursor.Pending = nil
 
-	if receiver := s.runner.triggers(j.function).ServingRevision; receiver != nil {
+	if receiver := s.runner.cfg.Triggers(j.function).ServingRevision; receiver != nil {
 		if o, ok := s.runner.cfg.Problems(ctx, receiver); ok {
 			cursor = s.tracker.Step(cursor.Open, o)
 		}

@@ -48,7 +48,7 @@ type bucketChangeEvent struct {
 // pollBucketChanges returns the changes to a bucket since the trigger was deployed. The position is a kv.Changes mark.
 func (r *Runner) pollBucketChanges(ctx context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	t := &j.trigger.Trigger
-	since, added := r.triggers(j.function).DeployedSince(j.trigger)
+	since, added := r.cfg.Triggers(j.function).DeployedSince(j.trigger)
 	page, err := r.bucket(j.function, t.State).Changes(ctx, t.Prefix, position, since)
 	if err != nil {
 		return nil, position, false, err
@@ -78,7 +78,7 @@ type deployEvent struct {
 func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position string) (list []queue.Message, next string, more bool, err error) {
 	reported, err := decodePosition(position)
 	now := map[string]string{}
-	since, added := r.triggers(j.function).DeployedSince(j.trigger)
+	since, added := r.cfg.Triggers(j.function).DeployedSince(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
 		skippedAtFirstCall := position == "" && fn.Name != j.function
@@ -118,7 +118,7 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 	}
 
 	first := position == ""
-	if since, added := r.triggers(j.function).DeployedSince(j.trigger); added {
+	if since, added := r.cfg.Triggers(j.function).DeployedSince(j.trigger); added {
 		now[cursorKeyTriggerAddedAt] = strconv.FormatInt(since.UnixMilli(), 10)
 		first = reported[cursorKeyTriggerAddedAt] != now[cursorKeyTriggerAddedAt]
 	}

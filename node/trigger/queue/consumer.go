@@ -156,7 +156,7 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 // refreshTriggers reloads the function's triggers. If they have changed, it reschedules the messages that were waiting
 // for a trigger.
 func (c *consumer) refreshTriggers() {
-	set := c.triggers(c.function)
+	set := c.cfg.Triggers(c.function)
 
 	// A paused queue has no consumer, but its trigger may also receive the messages that wait under an earlier name.
 	active := slices.DeleteFunc(set.Active(), func(t trigger.Trigger) bool { return set.Pause(t) != nil })
@@ -334,7 +334,7 @@ func (c *consumer) acquireDeliverySlot(ctx context.Context, t trigger.Trigger) (
 	}
 	c.inFlight.Add(1)
 
-	serving := c.triggers(c.function).ServingRevision
+	serving := c.cfg.Triggers(c.function).ServingRevision
 	if serving == nil || serving.Manifest.Limits.Concurrency <= 0 {
 		return c.releaseQueueSlot, true
 	}

@@ -105,7 +105,7 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []admin.QueueSt
 // checkQueueExists returns an error if a queue has neither a trigger nor any messages.
 func (r *Runner) checkQueueExists(ctx context.Context, function, name string) error {
 	name, _ = queueformat.Live(name)
-	if slices.ContainsFunc(r.triggers(function).Declared(), func(t trigger.Trigger) bool { return t.QueueName == name }) {
+	if slices.ContainsFunc(r.cfg.Triggers(function).Declared(), func(t trigger.Trigger) bool { return t.QueueName == name }) {
 		return nil
 	}
 	for _, name := range []string{name, queueformat.Dead(name)} {
@@ -166,7 +166,7 @@ func (r *Runner) Peek(ctx context.Context, function, queueName string, limit int
 // Retry moves dead letters back to their queue, resets their attempt counts and returns their number. If ids is
 // empty, it moves all of them.
 func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []string) (int, error) {
-	declared := r.triggers(function).Declared()
+	declared := r.cfg.Triggers(function).Declared()
 	return r.rewriteMessages(ctx, function, queueformat.Dead(queueName), ids, func(e *store.Entry, m *queueformat.Message) ([]*store.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
 			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/trigger"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queueformat"
@@ -36,21 +35,11 @@ type State interface {
 
 // Config holds the dependencies of a Runner.
 type Config struct {
-	Self    perigee.NodeID
-	View    func() *perigee.View
-	Watch   func(context.Context) <-chan struct{}  // signals changes of the View, and is closed when the context is canceled
-	Resting func() bool                            // reports that a new process has taken over during an upgrade
+	trigger.Config
+
 	Control func(perigee.NodeID) http.RoundTripper // reaches another node's Manage handler at /queue/
 	State   State
 	Serve   trigger.Serve
-	Logger  *slog.Logger // default slog.Default()
-
-	// Led is group.Service.Led, whose changes Watch must signal too. If it is nil, the View's records name the primary.
-	Led func() map[string]uint64
-
-	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
-	// nil, those of the live revision do.
-	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
 
 	// InScope reports whether a key's scope covers a function. Revisions that the key deployed may then send to the
 	// function's queues without consent. If it is nil, no key covers any function.
@@ -136,10 +125,4 @@ func (r *Runner) Run(ctx context.Context) error {
 		}
 	})
 	return nil
-}
-
-// triggers returns the current triggers of a function.
-func (r *Runner) triggers(function string) trigger.FunctionTriggers {
-	v := r.cfg.View()
-	return trigger.ForFunction(v, v.Desired.Functions[function], r.cfg.Rollout)
 }

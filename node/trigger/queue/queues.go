@@ -32,7 +32,7 @@ func (r *Runner) queuesToConsume() map[queueID]*functionQueues {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, function := range led {
-		triggers := r.triggers(function)
+		triggers := r.cfg.Triggers(function)
 		declared := slices.DeleteFunc(triggers.Declared(), func(t trigger.Trigger) bool { return t.QueueName == "" })
 		if len(declared) == 0 {
 			continue

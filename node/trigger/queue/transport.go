@@ -103,7 +103,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 		return textResponse(in, http.StatusMethodNotAllowed, "method not allowed: use POST to send a message")
 	}
 
-	declared := r.triggers(function).Declared()
+	declared := r.cfg.Triggers(function).Declared()
 	if sender != nil && sender.Name == function {
 		declared = append(declared, trigger.FromManifest(sender)...)
 	}
@@ -150,7 +150,7 @@ func (r *Runner) acceptMessages(in *http.Request, function, name, caller string,
 // not exist or has no keys.
 func (r *Runner) AcceptKey(in *http.Request, function, name string) *http.Response {
 	var digests []string
-	for _, t := range r.triggers(function).Declared() {
+	for _, t := range r.cfg.Triggers(function).Declared() {
 		if t.Queue == name {
 			digests = append(digests, strings.Fields(t.Key)...)
 		}
