@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -310,8 +311,6 @@ func (r *Runner) sendTriggerRequest(ctx context.Context, function string, s *sch
 // Trigger returns a copy of r with the headers and context of a scheduled run.
 func Trigger(r *http.Request, function, scheduleID string, scheduledAt time.Time) *http.Request {
 	r = r.Clone(perigee.WithTrigger(r.Context(), perigee.TriggerCron))
-	for name, values := range schedule.Event(function, scheduleID, scheduledAt) {
-		r.Header[name] = values
-	}
+	maps.Copy(r.Header, schedule.Event(function, scheduleID, scheduledAt))
 	return r
 }

@@ -114,7 +114,7 @@ func (r *Runner) checkQueueExists(ctx context.Context, function, name string) er
 			return err
 		}
 	}
-	return &kv.MessageError{Status: http.StatusNotFound, Text: fmt.Sprintf("%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)}
+	return httpErrorf(http.StatusNotFound, "%s has no queue %q: `perigee queue ls %[1]s` lists its queues", function, name)
 }
 
 // httpStatusForError returns the HTTP status for an error.
@@ -169,7 +169,7 @@ func (r *Runner) Retry(ctx context.Context, function, queueName string, ids []st
 	declared := r.cfg.Triggers(function).Declared()
 	return r.rewriteMessages(ctx, function, queueformat.Dead(queueName), ids, func(e *store.Entry, m *queueformat.Message) ([]*store.Entry, error) {
 		if _, ok := r.triggerForMessage(queueID{function, queueName}, declared, m); !ok {
-			return nil, &kv.MessageError{Status: http.StatusConflict, Text: fmt.Sprintf("no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)}
+			return nil, httpErrorf(http.StatusConflict, "no trigger of %s receives messages from the queue %s: deploy the trigger again, then retry", function, queueName)
 		}
 		m.Tries, m.Due, m.Sent = 0, time.Time{}, time.Now().UTC()
 		value, err := m.Encode()

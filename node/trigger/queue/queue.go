@@ -9,7 +9,6 @@ package queue
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -18,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/queueformat"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -102,7 +100,7 @@ func (r *Runner) Send(ctx context.Context, function, queueName string, list ...M
 			return err
 		}
 		if len(m.Body) > queueformat.MaxMessage {
-			return &kv.MessageError{Status: http.StatusRequestEntityTooLarge, Text: fmt.Sprintf("message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queueformat.MaxMessage)}
+			return httpErrorf(http.StatusRequestEntityTooLarge, "message %.80q has %d bytes, but the limit is %d: store the data in a bucket and send its key", one.ID, len(m.Body), queueformat.MaxMessage)
 		}
 		out = append(out, &store.Entry{Key: one.Key(queueName), Value: value})
 	}

@@ -7,9 +7,9 @@ import (
 	"crypto/subtle"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -188,9 +188,7 @@ func (r *Runner) forwardToNode(in *http.Request, to perigee.NodeID, function, na
 
 func copyResponse(w http.ResponseWriter, resp *http.Response) {
 	defer resp.Body.Close()
-	for name, values := range resp.Header {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	_, _ = io.Copy(w, resp.Body) // the client detects a truncated response
 }
@@ -201,17 +199,7 @@ func textResponse(r *http.Request, status int, text string) *http.Response {
 		text += "\n"
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 	}
-	h.Set("Content-Length", strconv.Itoa(len(text)))
-	return &http.Response{
-		Status:        strconv.Itoa(status) + " " + http.StatusText(status),
-		StatusCode:    status,
-		Proto:         "HTTP/1.1",
-		ProtoMajor:    1,
-		ProtoMinor:    1,
-		Header:        h,
-		Trailer:       http.Header{},
-		ContentLength: int64(len(text)),
-		Body:          io.NopCloser(bytes.NewReader([]byte(text))),
-		Request:       r,
-	}
+	resp := group.Respond(r, status, h, []byte(text))
+	resp.Body = io.NopCloser(strings.NewReader(text)) // also for HEAD, where Respond omits it
+	return resp
 }
