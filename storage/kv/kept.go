@@ -8,7 +8,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/group"
-	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -101,21 +100,6 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 		}
 	}
 	return list, err
-}
-
-func (s *Service) describeBucket(function string, b *store.Bucket, settings store.Settings) perigee.KeptStore {
-	return perigee.KeptStore{
-		Function: function,
-		Bucket:   b.Name,
-		Node:     s.cfg.Self.ID,
-		ID:       b.Label,
-		Role:     KeptPrimary,
-		Keys:     b.Keys,
-		Bytes:    b.Bytes,
-		Since:    b.Created,
-		Number:   settings.Number,
-		Limits:   nats.EncodeLimits(b.Limits),
-	}
 }
 
 // setAsideBuckets lists the buckets of a database that a promotion or restore has superseded. That database never

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/storage/blob"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/nats"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
@@ -42,7 +43,14 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 	}
 
 	for _, b := range c.Buckets {
-		add(s.describeBucket(function, b, settings), b.Removed)
+		add(perigee.KeptStore{
+			Bucket: b.Name,
+			ID:     b.Label,
+			Keys:   b.Keys,
+			Bytes:  b.Bytes,
+			Since:  b.Created,
+			Limits: nats.EncodeLimits(b.Limits),
+		}, b.Removed)
 	}
 
 	for _, d := range c.Databases {
