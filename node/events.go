@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/node/trigger/cron"
 	"github.com/perigee-edge/perigee/node/trigger/events"
 	"github.com/perigee-edge/perigee/node/trigger/queue"
@@ -15,19 +16,26 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// initEvents creates the event runner.
-func (n *Node) initEvents() {
-	n.events = events.New(events.Config{
+// triggerConfig returns the dependencies that the event, schedule and queue runners share.
+func (n *Node) triggerConfig() trigger.Config {
+	return trigger.Config{
 		Self:    n.ID(),
 		View:    n.View,
 		Watch:   n.groups.WatchLed,
 		Led:     n.groups.Led,
 		Resting: n.triggersRest,
+		Rollout: n.rollouts.Of,
+		Logger:  n.log,
+	}
+}
+
+// initEvents creates the event runner.
+func (n *Node) initEvents() {
+	n.events = events.New(events.Config{
+		Config:  n.triggerConfig(),
 		Bucket:  n.state.Bucket,
 		Written: n.state.Written,
 		Send:    n.queue.Send,
-		Rollout: n.rollouts.Of,
-		Logger:  n.log,
 		Problems: func(ctx context.Context, receiver *perigee.Revision) (events.ProblemObservation, bool) {
 			return n.problems.Observe(ctx, receiver) // the feed is created later
 		},
@@ -66,31 +74,19 @@ func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 // initCron creates the schedule runner.
 func (n *Node) initCron() {
 	n.cron = cron.New(cron.Config{
-		Self:    n.ID(),
-		View:    n.View,
-		Watch:   n.groups.WatchLed,
-		Led:     n.groups.Led,
-		Resting: n.triggersRest,
-		Bucket:  n.state.Bucket,
-		Rollout: n.rollouts.Of,
-		Serve:   n.serveTrigger,
-		Logger:  n.log,
+		Config: n.triggerConfig(),
+		Bucket: n.state.Bucket,
+		Serve:  n.serveTrigger,
 	})
 }
 
 // initQueue creates the queue runner.
 func (n *Node) initQueue() {
 	n.queue = queue.New(queue.Config{
-		Self:    n.ID(),
-		View:    n.View,
-		Watch:   n.groups.WatchLed,
-		Led:     n.groups.Led,
-		Resting: n.triggersRest,
+		Config:  n.triggerConfig(),
 		Control: n.meshLink.Control,
 		State:   n.state,
-		Rollout: n.rollouts.Of,
 		InScope: n.gossip.InScope,
 		Serve:   n.serveTrigger,
-		Logger:  n.log,
 	})
 }
