@@ -177,7 +177,7 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 			return
 		}
 		result, err := api.Databases.Do(r.Context(), c)
-		if e, ok := errors.AsType[*group.StatusError](err); ok && e.Status == http.StatusNotFound && undeclared != nil {
+		if isNotFound(err) && undeclared != nil {
 			err = undeclared
 		}
 		if err != nil {

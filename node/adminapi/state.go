@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -143,9 +144,7 @@ func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
 	in.URL, in.Body = u, io.NopCloser(peercall.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
 	resp, _ := api.State.Do(function, r.PathValue("bucket"), in) // the response describes any error
 	defer resp.Body.Close()
-	for k, v := range resp.Header {
-		w.Header()[k] = v
-	}
+	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
 	_, _ = io.Copy(peercall.PacedWriter(w), resp.Body) // the client detects a truncated body
 }
@@ -179,15 +178,14 @@ func (api *State) statePrimary(function string) (*perigee.Primary, error) {
 }
 
 // relayStateCommand runs a command such as a promotion on another node. If that node refuses, the error is its message alone.
-// role describes the node in the error if it is unreachable.
-func (api *State) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
+func (api *State) relayStateCommand(ctx context.Context, id perigee.NodeID, path string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
 	if err != nil {
 		return err
 	}
 	resp, err := api.Control(id).RoundTrip(r)
 	if err != nil {
-		return fmt.Errorf("%s %s is unreachable: see `perigee status` for the next step: %w", role, id, err)
+		return fmt.Errorf("node %s is unreachable: see `perigee status` for the next step: %w", id, err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode/100 == 2 {

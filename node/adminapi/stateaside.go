@@ -41,7 +41,7 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 		return fmt.Errorf("%.80s is not a running node: see `perigee node ls`", node)
 	}
 	query := url.Values{"revision": r.URL.Query()["revision"]}
-	return api.relayStateCommand(r.Context(), "node", node, "/state/"+action+"/"+url.PathEscape(function)+"/"+url.PathEscape(id)+"?"+query.Encode())
+	return api.relayStateCommand(r.Context(), node, "/state/"+action+"/"+url.PathEscape(function)+"/"+url.PathEscape(id)+"?"+query.Encode())
 }
 
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.

@@ -53,7 +53,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 		if force {
 			q.Set("force", "1")
 		}
-		err = api.relayStateCommand(ctx, "node", at, "/state/promote/"+url.PathEscape(function)+"?"+q.Encode())
+		err = api.relayStateCommand(ctx, at, "/state/promote/"+url.PathEscape(function)+"?"+q.Encode())
 	}
 	asking, cancel := context.WithTimeout(ctx, peercall.AskTime)
 	defer cancel()

@@ -34,10 +34,8 @@ type nodeUsage struct {
 // serveUsage handles GET /v1/usage, which sums the usage of all nodes.
 func (api *Usage) serveUsage(r *http.Request) (any, error) {
 	function, may := r.URL.Query().Get("function"), api.Access.ForRequest(r)
-	if function != "" {
-		if err := may(function); err != nil {
-			return nil, err
-		}
+	if err := api.selectedFunctionInScope(r); err != nil {
+		return nil, err
 	}
 	report := admin.Usage{Nodes: []admin.UsageNode{}, Rows: []usage.Row{}}
 	sums := map[usage.Key]*usage.Row{}
@@ -94,10 +92,8 @@ func (api *Usage) localUsage(_ context.Context, _ perigee.NodeClaims, function s
 func (api *Usage) serveHourlyUsage(r *http.Request) (any, error) {
 	q, may := r.URL.Query(), api.Access.ForRequest(r)
 	function := q.Get("function")
-	if function != "" {
-		if err := may(function); err != nil {
-			return nil, err
-		}
+	if err := api.selectedFunctionInScope(r); err != nil {
+		return nil, err
 	}
 	report, err := api.Hours.Serve(r.Context(), q)
 	if err != nil {
