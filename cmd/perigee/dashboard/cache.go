@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"errors"
+	"maps"
 	"sync"
 	"time"
 )
@@ -120,11 +121,7 @@ func (q query[T]) refresh(s *Server, e *entry) {
 func (c *cache) evict(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, e := range c.entries {
-		if now.Sub(e.lastUsed) > cacheIdle {
-			delete(c.entries, key)
-		}
-	}
+	maps.DeleteFunc(c.entries, func(_ string, e *entry) bool { return now.Sub(e.lastUsed) > cacheIdle })
 	for key, f := range c.feeds {
 		if now.Sub(f.lastUsed) > feedIdleTimeout {
 			f.stop()

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
@@ -18,12 +19,8 @@ func (v *visit) stateQuery(function string) query[admin.State] {
 }
 
 // cellsOf returns the further cells of a function in the order of their numbers.
-func cellsOf(s admin.State) (cells []admin.StateCell) {
-	for _, c := range s.Cells {
-		cells = append(cells, c)
-	}
-	slices.SortFunc(cells, func(a, b admin.StateCell) int { return cmp.Compare(a.Cell, b.Cell) })
-	return cells
+func cellsOf(s admin.State) []admin.StateCell {
+	return slices.SortedFunc(maps.Values(s.Cells), func(a, b admin.StateCell) int { return cmp.Compare(a.Cell, b.Cell) })
 }
 
 // drawObjects marks the regions in which stored Durable Objects live.

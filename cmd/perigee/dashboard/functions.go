@@ -14,11 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-const (
-	functionsPerPage = 50
-	// errorRatesLevel is the feature level from which a node's status judges error rates.
-	errorRatesLevel = 7
-)
+const functionsPerPage = 50
 
 // functionList is a table of functions with their traffic.
 type functionList struct {
@@ -157,7 +153,7 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *a
 		r.Badge = badge{warning, "Rollout failed"}
 	case !serving && (f.Rollout == nil || r.Wanted == 0):
 		r.Badge, r.failing = badge{bad, "Unavailable"}, 100
-	case errors != good && status.Manifests < errorRatesLevel:
+	case errors != good && status.Manifests == 0: // the status, which judges error rates, could not be loaded
 		r.Badge = badge{errors, "Errors"}
 	case len(f.Conflicts) > 0:
 		r.Badge = badge{warning, "Deploy conflict"}
