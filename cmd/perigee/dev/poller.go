@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
@@ -67,13 +68,7 @@ func newPoller(dir string) *poller {
 }
 
 func (p *poller) run(ctx context.Context, out chan<- []polledChange) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pollInterval):
-		}
-
+	for backoff.Sleep(ctx, pollInterval) {
 		if changes := p.poll(); len(changes) > 0 {
 			select {
 			case <-ctx.Done():

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 )
@@ -227,10 +228,7 @@ func (f *functionProxy) streamLogs(ctx context.Context) {
 			}
 			return nil
 		})
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond): // retry, because the function may not be deployed yet
-		}
+		backoff.Sleep(ctx, 100*time.Millisecond) // retry, because the function may not be deployed yet
 		cancel()
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/devcluster"
 )
@@ -36,10 +37,7 @@ func (d *session) printRequests(ctx context.Context, members []*devcluster.Membe
 					}
 					return nil
 				})
-				select {
-				case <-ctx.Done():
-				case <-time.After(tailRetryInterval):
-				}
+				backoff.Sleep(ctx, tailRetryInterval)
 			}
 		})
 	}

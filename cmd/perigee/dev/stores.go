@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
@@ -180,12 +181,7 @@ func (k *keptStores) savePeriodically(ctx context.Context) (stop func() error) {
 	periodic, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for wait := saveInterval; ; {
-			select {
-			case <-periodic.Done():
-				return
-			case <-time.After(wait):
-			}
+		for wait := saveInterval; backoff.Sleep(periodic, wait); {
 			began := time.Now()
 			_ = k.save(periodic, false) // a region may be stopped for now; the last save reports a lasting error
 			wait = max(saveInterval, 10*time.Since(began))

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
@@ -72,10 +73,8 @@ func (a *warmAdvisor) observe(r *http.Request, status int) {
 // nextPaths waits for new paths. It returns nil if ctx is canceled.
 func (a *warmAdvisor) nextPaths(ctx context.Context) (paths []string) {
 	for len(paths) == 0 {
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, warmAdviceDelay) {
 			return nil
-		case <-time.After(warmAdviceDelay):
 		}
 		a.mu.Lock()
 		paths, a.pending = a.pending, nil

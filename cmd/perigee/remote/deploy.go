@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/bundle"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime/lang/engine"
@@ -193,10 +194,8 @@ func PollFunction(ctx context.Context, p *admin.UserClient, name string, timeout
 		if err != nil || done(s) || !time.Now().Before(deadline) {
 			return s, err
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, min(interval, time.Until(deadline))) {
 			return nil, ctx.Err()
-		case <-time.After(min(interval, time.Until(deadline))):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/devcluster"
 	"github.com/perigee-edge/perigee/storage/kv"
 )
@@ -70,10 +71,8 @@ func awaitThreeReplicas(ctx context.Context, f *devcluster.Cluster) (*perigee.Re
 		if r != nil && r.Guarantee == perigee.GuaranteeMajority && !r.Changing && !slices.ContainsFunc(r.Replicas, func(c perigee.Replica) bool { return !c.Current }) {
 			return r, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, pollInterval) {
 			return nil, fmt.Errorf("wait for three replicas of the counter: %w", errors.Join(ctx.Err(), err))
-		case <-time.After(pollInterval):
 		}
 	}
 }
