@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/node/admin"
@@ -21,11 +19,7 @@ func newCertCA(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), ca)
-			}
-			_, err = fmt.Fprint(cmd.OutOrStdout(), ca.Certificate)
-			return err
+			return t.printResult(cmd, ca, "%s", ca.Certificate)
 		}),
 	}
 }

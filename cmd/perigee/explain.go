@@ -345,7 +345,8 @@ func formatNearerGateway(n *perigee.NearerGateway) string {
 }
 
 func newWhatIf(t *clusterTarget) *cobra.Command {
-	var lose, add []string
+	var ask admin.WhatIf
+	var add []string
 	var rate, spec string
 	c := &cobra.Command{
 		Use:   "what-if",
@@ -354,17 +355,10 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 			"which functions would move. It changes nothing. The exit status is 1 if a placement rule could not\n" +
 			"be satisfied, requests would be rejected or nodes would be overloaded.",
 		Example: "  perigee what-if --lose fra --rate 2x\n  perigee what-if --add syd=2\n  perigee what-if --spec ./hello --lose ams",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			ask := admin.WhatIf{Lose: lose}
-			if err := parseWhatIfFlags(&ask, add, rate); err != nil {
-				return err
-			}
-
-			p, err := t.adminClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		PreRunE: func(*cobra.Command, []string) error { return parseWhatIfFlags(&ask, add, rate) },
+		RunE: withClient(t.adminClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			if spec != "" {
+				var err error
 				if ask.Manifest, err = loadCheckedManifest(cmd.Context(), p, spec, t.projectOptions(""), cmd.ErrOrStderr()); err != nil {
 					return err
 				}
@@ -383,11 +377,11 @@ func newWhatIf(t *clusterTarget) *cobra.Command {
 				return errAlreadyPrinted
 			}
 			return err
-		},
+		}),
 	}
 
 	f := c.Flags()
-	f.StringArrayVar(&lose, "lose", nil, "remove the nodes in a `PLACE`: a region, a group, node:ID or label:KEY=VALUE (repeatable)")
+	f.StringArrayVar(&ask.Lose, "lose", nil, "remove the nodes in a `PLACE`: a region, a group, node:ID or label:KEY=VALUE (repeatable)")
 	f.StringArrayVar(&add, "add", nil, "add nodes, given as `REGION=NUMBER` (repeatable)")
 	f.StringVar(&rate, "rate", "", "multiply the current request rate by this `FACTOR`, like 2x")
 	f.StringVar(&spec, "spec", "", "simulate deploying the manifest in this `DIR`")

@@ -43,15 +43,8 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			"  perigee key create --name shop-team --functions 'shop-*' --hosts '*.shop.example.com' --placements eu27,fra,ams\n" +
 			"  perigee key create --functions 'shop-*' --accounts sales\n" +
 			"  perigee key create --functions 'shop-*' --placements eu27 --placement-only    # for on-call staff",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkKeyFlags(cmd.Flags(), spec.Name, ci, addrs); err != nil {
-				return err
-			}
-
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
+		PreRunE: func(cmd *cobra.Command, _ []string) error { return checkKeyFlags(cmd.Flags(), spec.Name, ci, addrs) },
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			if err := resolveScopePlaces(cmd.Context(), p, &spec.Scope); err != nil {
 				return err
 			}
@@ -71,7 +64,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
 			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: perigee login TOKEN\n", display.Duration(spec.TTL), token.Signer)
 			return nil
-		},
+		}),
 	}
 
 	f := c.Flags()

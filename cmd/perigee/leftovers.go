@@ -68,7 +68,7 @@ func previewsWithDataOn(ctx context.Context, p *admin.UserClient, function strin
 		return nil, err
 	}
 	hasData := map[string]bool{}
-	for _, k := range slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) {
+	for _, k := range s.All() {
 		hasData[k.Function] = hasData[k.Function] || slices.Contains(nodes, k.Node)
 	}
 	return slices.DeleteFunc(names, func(name string) bool { return !hasData[name] }), nil
@@ -76,7 +76,7 @@ func previewsWithDataOn(ctx context.Context, p *admin.UserClient, function strin
 
 // leftoverWarnings returns one warning for each set-aside copy on an excluded node, and for each such node that did not answer.
 func leftoverWarnings(function string, s admin.State, excluded []perigee.NodeID) (warnings []string) {
-	for _, k := range slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) {
+	for _, k := range s.All() {
 		if k.Role == kv.KeptAside && slices.Contains(excluded, k.Node) {
 			warnings = append(warnings, fmt.Sprintf("%s keeps set-aside state of %s, although the hard rules exclude that node: "+
 				"save what you need with `perigee state export --id`, then delete it with `perigee state discard %[2]s %[1]s/%[3]s`", k.Node, k.Group(), k.Copy))

@@ -139,11 +139,7 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 }
 
 func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
-	p, err := t.adminClient(cmd.Context())
-	if err != nil {
-		return err
-	}
-	s, err := p.State(cmd.Context(), "")
+	s, err := t.loadState(cmd.Context(), "")
 	if err != nil {
 		return err
 	}

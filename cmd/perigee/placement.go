@@ -85,9 +85,9 @@ func formatPolicy(p *perigee.Policy) (out []string) {
 	return out
 }
 
-func formatTOMLList(places []string) string {
-	quoted := make([]string, len(places))
-	for i, s := range places {
+func formatTOMLList(items []string) string {
+	quoted := make([]string, len(items))
+	for i, s := range items {
 		quoted[i] = strconv.Quote(s)
 	}
 	return "[" + strings.Join(quoted, ", ") + "]"

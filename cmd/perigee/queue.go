@@ -141,11 +141,7 @@ func (t *clusterTarget) changeQueue(cmd *cobra.Command, action, function, name s
 	if err != nil {
 		return err
 	}
-	if t.jsonOutput {
-		return printJSON(cmd.OutOrStdout(), map[string]int{"messages": n})
-	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%d messages %s\n", n, verb)
-	return nil
+	return t.printResult(cmd, map[string]int{"messages": n}, "%d messages %s\n", n, verb)
 }
 
 // purgeWarning says what a purge deletes. name may be that of a queue's dead letters.

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -87,11 +86,7 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 		}
 	}
 	if len(s.dnsServers) > 0 {
-		var quoted []string
-		for _, name := range s.dnsServers {
-			quoted = append(quoted, strconv.Quote(name))
-		}
-		fmt.Fprintf(&b, "dns_servers = [%s]\n", strings.Join(quoted, ", "))
+		fmt.Fprintf(&b, "dns_servers = %s\n", formatTOMLList(s.dnsServers))
 		if s.inherited.DNSWildcard {
 			b.WriteString("dns_wildcard = true\n")
 		}

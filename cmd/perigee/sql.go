@@ -36,6 +36,17 @@ func (t *clusterTarget) database(ctx context.Context, function, name string) (sq
 	return sqltool.Database{Client: p.Client, Function: function, Name: name}, nil
 }
 
+// withDatabase is like withClient, for a command whose arguments begin with FUNCTION DATABASE.
+func (t *clusterTarget) withDatabase(run func(*cobra.Command, []string, sqltool.Database) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		db, err := t.database(cmd.Context(), args[0], args[1])
+		if err != nil {
+			return err
+		}
+		return run(cmd, args, db)
+	}
+}
+
 func newSQLLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls [FUNCTION]",
@@ -82,11 +93,7 @@ func newSQLShell(t *clusterTarget) *cobra.Command {
 			"If standard input is not a terminal, the first error ends the shell with status 1. --json prints one line\n" +
 			"for each statement, as `perigee sql exec` does.",
 		Example: "  perigee sql shell shop main\n  perigee sql shell shop main < seed.sql",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
+		RunE: t.withDatabase(func(cmd *cobra.Command, _ []string, db sqltool.Database) error {
 			in, isFile := cmd.InOrStdin().(*os.File)
 			interactive := isFile && term.IsTerminal(int(in.Fd()))
 			shell := &sqltool.Shell{Conn: &sqltool.Conn{Database: db}, Output: t.sqlOutput(cmd, interactive)}
@@ -95,7 +102,7 @@ func newSQLShell(t *clusterTarget) *cobra.Command {
 				return shell.RunTerminal(cmd.Context(), in)
 			}
 			return shell.RunScript(cmd.Context(), cmd.InOrStdin())
-		},
+		}),
 	}
 }
 
@@ -109,11 +116,7 @@ func newSQLExec(t *clusterTarget) *cobra.Command {
 			"SQL may hold several statements. Each has its own result and commits by itself, unless it follows BEGIN.",
 		Example: "  perigee sql exec shop main 'SELECT * FROM products'\n" +
 			"  perigee sql exec shop main 'UPDATE products SET stock = ? WHERE name = ?' --param 12 --param tea --json",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
+		RunE: t.withDatabase(func(cmd *cobra.Command, args []string, db sqltool.Database) error {
 			conn, statement := &sqltool.Conn{Database: db}, sqlapi.Statement{SQL: sqlapi.EndCommentsAtCR(args[2])}
 			defer conn.Close()
 			for _, param := range params {
@@ -132,7 +135,7 @@ func newSQLExec(t *clusterTarget) *cobra.Command {
 				err = errors.Join(err, errors.New("the transaction was not committed, and is rolled back"))
 			}
 			return errors.Join(t.sqlOutput(cmd, true).Print(response), err)
-		},
+		}),
 	}
 	c.Flags().StringArrayVar(&params, "param", nil, "`VALUE` of the next ? in the statement: a JSON value, or else text")
 	return c

@@ -20,11 +20,7 @@ func newSQLHistory(t *clusterTarget) *cobra.Command {
 			"in the manifest. It then lists the undo points: the versions from before each import, restore, migration and\n" +
 			"release command. Those are kept for eight days, whatever the limits are.",
 		Example: "  perigee sql history shop main",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
+		RunE: t.withDatabase(func(cmd *cobra.Command, _ []string, db sqltool.Database) error {
 			h, err := db.History(cmd.Context())
 			if err != nil {
 				return err
@@ -43,7 +39,7 @@ func newSQLHistory(t *clusterTarget) *cobra.Command {
 				out.AddRow(p.Bookmark, display.Size(perigee.Bytes(p.Bytes)), replaced, p.Until.Format(time.RFC3339))
 			}
 			return t.printTable(cmd, h, out)
-		},
+		}),
 	}
 }
 

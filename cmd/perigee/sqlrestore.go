@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 )
 
 func newSQLRestore(t *clusterTarget) *cobra.Command {
@@ -68,11 +70,7 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 			"database itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks\n" +
 			"for confirmation.",
 		Example: "  perigee sql exec shop main VACUUM && perigee sql erase-history shop main",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
+		RunE: t.withDatabase(func(cmd *cobra.Command, _ []string, db sqltool.Database) error {
 			if err := confirmOutage(cmd, fmt.Sprintf("without its history, %s cannot be restored to any earlier time", db)); err != nil {
 				return err
 			}
@@ -80,6 +78,6 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			return t.printResult(cmd, struct{}{}, "erased the history of %s\n", db)
-		},
+		}),
 	}
 }

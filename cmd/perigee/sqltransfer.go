@@ -29,16 +29,12 @@ func newSQLImport(t *clusterTarget) *cobra.Command {
 			undoHelp + "\n\n" +
 			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.",
 		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			db, err := t.database(cmd.Context(), args[0], args[1])
-			if err != nil {
-				return err
-			}
+		RunE: t.withDatabase(func(cmd *cobra.Command, args []string, db sqltool.Database) error {
 			if _, err := db.Bookmark(cmd.Context(), ""); err != nil { // before a long conversion
 				return err
 			}
 			return sqltool.WithScratchFile(func(scratch string) error { return t.importDatabase(cmd, db, args[2], scratch) })
-		},
+		}),
 	})
 }
 

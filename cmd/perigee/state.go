@@ -221,10 +221,7 @@ func (t *clusterTarget) listKeys(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	prefix := ""
-	if len(args) > 2 {
-		prefix = args[2]
-	}
+	prefix := strings.Join(args[2:], "")
 	out, all := display.NewTable("KEY", "SIZE", "AGE", "ETAG"), []kv.Listed{}
 	out.EmptyMessage = "no matching keys"
 	for k, err := range kv.Via(p, args[0], args[1]).List(cmd.Context(), kv.ListOptions{Prefix: prefix}) {

@@ -26,19 +26,7 @@ func cellsWithoutMajority(s admin.State, function string) (names []string) {
 }
 
 func canElectPrimary(r *perigee.Replication) bool {
-	if r == nil {
-		return false
-	}
-	voters, working := 0, 0
-	for _, c := range r.Replicas {
-		if c.Voter {
-			voters++
-		}
-		if c.Voter && c.Current {
-			working++
-		}
-	}
-	return r.Primary != "" || working > voters/2
+	return r != nil && (r.Primary != "" || hasMajority(r))
 }
 
 // promoteCells plans or makes the promotion of each cell's most recent copy. One that fails does not stop the others.

@@ -35,16 +35,10 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 			"functions, hosts, places and billing accounts.",
 		Example: "  perigee token create --region syd                          # then: perigee node run --join TOKEN\n" +
 			"  perigee token create --role deploy --functions 'shop-*'    # then: perigee login TOKEN",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkTokenFlags(cmd.Flags(), role, signer, ttl); err != nil {
-				return err
-			}
+		PreRunE: func(cmd *cobra.Command, _ []string) error { return checkTokenFlags(cmd.Flags(), role, signer, ttl) },
+		RunE: withClient(t.signingClient, func(cmd *cobra.Command, _ []string, p *admin.UserClient) error {
 			spec.Region, spec.Kind, spec.TTL = perigee.Region(region), record.TokenKind(role), ttl
 
-			p, err := t.signingClient(cmd.Context())
-			if err != nil {
-				return err
-			}
 			if err := resolveScopePlaces(cmd.Context(), p, &spec.Scope); err != nil {
 				return err
 			}
@@ -69,7 +63,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 			fmt.Fprintln(cmd.OutOrStdout(), token.SecretString())
 			fmt.Fprintf(cmd.ErrOrStderr(), "single use, valid for %s while %s is up; use it with: %s\n", display.Duration(ttl), token.Signer, use)
 			return nil
-		},
+		}),
 	}
 
 	f := c.Flags()
@@ -129,11 +123,7 @@ func completeNodeTokenSpec(cmd *cobra.Command, p *admin.UserClient, spec *admin.
 	if err != nil {
 		return err
 	}
-	known := false
-	for _, r := range regions {
-		known = known || r.Code == spec.Region
-	}
-	if !known {
+	if !slices.ContainsFunc(regions, func(r perigee.RegionInfo) bool { return r.Code == spec.Region }) {
 		return fmt.Errorf("this cluster has no region %q: `perigee region ls` lists its regions, `perigee region add "+
 			"%s --at LAT,LON --country CODE` adds it", spec.Region, spec.Region)
 	}

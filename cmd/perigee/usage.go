@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -29,10 +30,7 @@ func newUsage(t *clusterTarget) *cobra.Command {
 			"  perigee usage shop --hours 24\n" +
 			"  perigee usage --month 2026-12",
 		RunE: withClient(t.adminClient, func(cmd *cobra.Command, args []string, p *admin.UserClient) error {
-			function := ""
-			if len(args) > 0 {
-				function = args[0]
-			}
+			function := strings.Join(args, "")
 			if month != "" || hours != 0 {
 				return printPeriodUsage(t, cmd, p, function, month, hours)
 			}
