@@ -16,7 +16,7 @@ var outputDirs = strings.Fields("dist build out _site .output .next .open-next .
 // RunsBuildScript reports whether a deploy runs the build script of package.json. It does not with a Wrangler
 // file, whose build can select the environment.
 func (p *Project) RunsBuildScript() bool {
-	isConfigured := p.choosesBuild || p.Manifest.Build != "" || (p.platform.HasWranglerConfig && p.cf == nil)
+	isConfigured := p.isWritten("build") || p.Manifest.Build != "" || (p.platform.HasWranglerConfig && p.cf == nil)
 	return len(p.buildOutputs) > 0 && !isConfigured
 }
 

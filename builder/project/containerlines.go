@@ -104,7 +104,7 @@ func (p *Project) describeNativeContainer(plan *containerPlan) string {
 	if strings.Contains(plan.build, "uv pip install") {
 		preparation = "install a current uv (`pip install uv`), "
 	}
-	if p.choosesBuild && p.Manifest.Build != "" {
+	if p.isWritten("build") && p.Manifest.Build != "" {
 		plan.build = p.Manifest.Build + " && " + plan.build
 	}
 
@@ -182,7 +182,7 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 			plan.release = command.Join(words)
 		}
 	}
-	if pkg.script("build") != "" && !p.choosesBuild {
+	if pkg.script("build") != "" && !p.isWritten("build") {
 		plan.build = p.nodeBuild(pkg)
 	}
 
@@ -334,7 +334,7 @@ func (p *Project) containerPort(plan *containerPlan) string {
 
 // linesOf returns the lines of a plan. Those for name, build and release may be missing.
 func (p *Project) linesOf(plan *containerPlan) (lines []string) {
-	if !p.choosesName {
+	if !p.isWritten("name") {
 		lines = append(lines, p.nameLine())
 	}
 	if plan.build != "" {
@@ -366,7 +366,7 @@ func (p *Project) linesOf(plan *containerPlan) (lines []string) {
 
 // nameLine returns the manifest's line for the name, or "" if the manifest has one.
 func (p *Project) nameLine() string {
-	if p.choosesName {
+	if p.isWritten("name") {
 		return ""
 	}
 	return fmt.Sprintf("name = %q", p.containerName())

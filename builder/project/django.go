@@ -96,7 +96,7 @@ func (p *Project) warnAboutDjango(settingsFile string, code []byte, databases []
 
 // mayCollectStatic reports whether a project has static files, and nothing yet that takes care of them.
 func (p *Project) mayCollectStatic(code []byte) bool {
-	hasSetup := p.Manifest.Files != "" || p.Manifest.Build != "" || p.choosesBuild || djangoNeedsNoRootPattern.Match(code)
+	hasSetup := p.Manifest.Files != "" || p.Manifest.Build != "" || p.isWritten("build") || djangoNeedsNoRootPattern.Match(code)
 	return !hasSetup && bytes.Contains(code, []byte("django.contrib.staticfiles")) && exists(p.Dir, "manage.py")
 }
 

@@ -173,11 +173,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 		if region := m.Env["AWS_REGION"]; region != "" {
 			p.setVariable("AWS_DEFAULT_REGION", region)
 		}
-		for name, value := range map[string]any{"NAME": m.Name, "VERSION": "$LATEST", "MEMORY_SIZE": int(m.Limits.Memory / perigee.MiB)} {
-			if name = "AWS_LAMBDA_FUNCTION_" + name; !p.hasVariable(name) {
-				p.setVariable(name, fmt.Sprint(value))
-			}
-		}
+		p.setVariable("AWS_LAMBDA_FUNCTION_NAME", m.Name)
+		p.setVariable("AWS_LAMBDA_FUNCTION_VERSION", "$LATEST")
+		p.setVariable("AWS_LAMBDA_FUNCTION_MEMORY_SIZE", fmt.Sprint(int(m.Limits.Memory/perigee.MiB)))
 	}
 	// Included files are packed in place of the static files. They stay private, because the Go adapter never passes a
 	// request on to the static file server.

@@ -59,7 +59,7 @@ func (p *Project) confirmingLines() []string {
 	}
 
 	lines := []string{fmt.Sprintf("source = %q", name), p.scriptBuildLine()}
-	if len(p.Manifest.Include) > 0 && !p.choosesInclude {
+	if len(p.Manifest.Include) > 0 && !p.isWritten("include") {
 		lines = append(lines, "include = "+tomlList(p.Manifest.Include))
 	}
 	return lines

@@ -19,12 +19,12 @@ import (
 // keepLiveIsolation applies Options.LiveIsolation, unless the manifest chooses a way to run that lacks it.
 func (p *Project) keepLiveIsolation() {
 	m, live := p.Manifest, p.options.LiveIsolation
-	if live == "server" && p.choosesIsolation && !manifest.IsServer(m) {
+	if live == "server" && p.isWritten("isolation") && !manifest.IsServer(m) {
 		m.ExpectsMemory = new(false) // tells the node that the change is deliberate
 	}
 
 	switch {
-	case p.choosesIsolation || live == "" || m.Container != nil || p.isSite():
+	case p.isWritten("isolation") || live == "" || m.Container != nil || p.isSite():
 	case m.RunsOnV8() && live != "single":
 	case m.Source != "" && live == "fresh":
 	default:
@@ -39,7 +39,7 @@ func (p *Project) keepLiveIsolation() {
 func (p *Project) defaultToServer() bool {
 	m := p.Manifest
 	switch {
-	case p.choosesIsolation || m.Isolation != "request":
+	case p.isWritten("isolation") || m.Isolation != "request":
 		return false
 	case p.options.LiveIsolation != "":
 		p.isolationNote = `it keeps the live isolation, so its memory is reset after each request: write isolation = "request" in perigee.toml, ` +
@@ -64,7 +64,7 @@ func (p *Project) IsolationNotice() string { return p.isolationNote }
 // for more in its startup.
 func (p *Project) expectMemory(faults ...string) error {
 	m := p.Manifest
-	m.ExpectsMemory = new(!p.choosesIsolation && m.Isolation == "request")
+	m.ExpectsMemory = new(!p.isWritten("isolation") && m.Isolation == "request")
 	if !*m.ExpectsMemory || len(faults) == 0 {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (p *Project) startsNodeServer(program *source.Program) bool {
 
 // checkJavaScriptIsolation refuses a program that its isolation would break, unless the manifest has chosen that.
 func (p *Project) checkJavaScriptIsolation(program *source.Program) error {
-	if manifest.IsServer(p.Manifest) && !p.choosesIsolation && p.beginsSharedTransactions(program) {
+	if manifest.IsServer(p.Manifest) && !p.isWritten("isolation") && p.beginsSharedTransactions(program) {
 		return errors.New("the program begins a transaction on a database binding, which the concurrent requests of a server share: " +
 			`call withSession() on the binding in each request and use its result, or set isolation = "request" in perigee.toml; ` +
 			`if the transaction belongs to another database, set isolation = "server"`)

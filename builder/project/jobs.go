@@ -133,12 +133,7 @@ func (p *Project) exportsHandlerFor(t perigee.Trigger) bool {
 	}
 
 	pattern := regexp.MustCompile("(?m)" + strings.ReplaceAll(strings.Join(forms, "|"), "NAME", name))
-	for _, code := range p.jobs.ownCode {
-		if pattern.Match(code) {
-			return true
-		}
-	}
-	return false
+	return anyMatches(pattern, p.jobs.ownCode)
 }
 
 // requireRootHandlers makes a JavaScript program fail to start if its fetch handler would get the triggers of a public root.

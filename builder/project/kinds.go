@@ -30,12 +30,12 @@ func (d detection) kinds() []kind {
 	return []kind{
 		// The manifest, the command line or a platform's configuration says what the project is.
 		d.module,
-		when(func() bool { return d.isSpinApp(d.file) }, func() error { return d.applySpin(d.production, d.isWritten) }),
+		when(func() bool { return d.isSpinApp(d.file) }, func() error { return d.applySpin(d.production) }),
 		d.container,
 		func() (bool, error) { return d.detectCloudflareConfig(d.file) },
 		when(d.hasPublishDir, d.usePublishDir),
 		when(func() bool { return d.prefersPageFolder(d.file) }, d.usePageFolder),
-		when(func() bool { return d.prefersWash(d.file) }, func() error { return d.applyWash(d.production, d.isWritten) }),
+		when(func() bool { return d.prefersWash(d.file) }, func() error { return d.applyWash(d.production) }),
 		d.namedPythonOrGo,
 		d.worker,
 		d.namedScript,
@@ -102,7 +102,7 @@ func (d detection) module() (bool, error) {
 func (d detection) container() (found bool, err error) {
 	m := d.Manifest
 	if m.Container != nil || (m.Source == "" && d.file == "" && wrangler.Find(d.Dir) == "") {
-		err = d.detectLambdaContainer(d.isWritten)
+		err = d.detectLambdaContainer()
 	}
 	return m.Container != nil, err
 }

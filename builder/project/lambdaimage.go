@@ -121,9 +121,8 @@ func (t *lambdaTemplate) selectFunction(p *Project) {
 	}
 }
 
-// detectLambdaContainer applies a template that has images, or that is beside a manifest with [container]. isWritten
-// reports whether the manifest has a key.
-func (p *Project) detectLambdaContainer(isWritten func(key string) bool) error {
+// detectLambdaContainer applies a template that has images, or that is beside a manifest with [container].
+func (p *Project) detectLambdaContainer() error {
 	m := p.Manifest
 	if m.Container != nil && cmp.Or(m.Container.Protocol, perigee.ProtocolLambda) != perigee.ProtocolLambda {
 		return nil
@@ -158,7 +157,7 @@ func (p *Project) detectLambdaContainer(isWritten func(key string) bool) error {
 	if err := p.applyTemplateProgram(first); err != nil {
 		return fmt.Errorf("%s: %s: %w", t.file, first.name, err)
 	}
-	applyTemplateLimits(&m.Limits, functions, isWritten)
+	p.applyTemplateLimits(functions)
 	if err := p.applyLambdaTemplate(t); err != nil {
 		return err
 	}
@@ -205,12 +204,13 @@ func literalArguments(list yamlValue, key string) (arguments []string, err error
 
 // applyTemplateLimits raises the default limits to those of the functions. Lower ones are not applied, because the
 // memory limit here also covers /tmp, and the functions may be farther from their data than on AWS.
-func applyTemplateLimits(limits *perigee.Limits, functions []templateFunction, isWritten func(key string) bool) {
+func (p *Project) applyTemplateLimits(functions []templateFunction) {
+	limits := &p.Manifest.Limits
 	for _, f := range functions {
-		if !isWritten("limits.memory") {
+		if !p.isWritten("limits.memory") {
 			limits.Memory = max(limits.Memory, perigee.DefaultContainerMemory, perigee.Bytes(f.memoryMB)*perigee.MiB)
 		}
-		if !isWritten("limits.timeout") {
+		if !p.isWritten("limits.timeout") {
 			limits.Timeout = max(limits.Timeout, perigee.Duration(time.Duration(f.timeoutSeconds)*time.Second))
 		}
 	}

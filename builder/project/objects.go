@@ -65,11 +65,7 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 			}
 			key = toDNSLabel(b.Script) + "." + b.Class
 			class = objects[key]
-			// A section under Wrangler's env names the function that it means. The top level names production's.
-			class.Function = toDNSLabel(b.Script)
-			if p.options.Environment.Name != "" && m.Wrangler.Environment == "" {
-				class.Function = bundle.RequiredCounterpart(class.Function, p.options.Environment)
-			}
+			class.Function = p.scriptFunction(b.Script)
 		}
 		class.Bindings = append(slices.Clip(class.Bindings), b.Name)
 		objects[key] = class
@@ -79,6 +75,15 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 		p.jsRuntimeConfig.DeleteAllKeepsAlarm = !c.Has(wrangler.DeleteAllDeletesAlarm)
 	}
 	return nil
+}
+
+// scriptFunction returns the function for a script_name. A section under Wrangler's env names the function that it means.
+// The top level names production's.
+func (p *Project) scriptFunction(script string) string {
+	if p.options.Environment.Name != "" && p.Manifest.Wrangler.Environment == "" {
+		return bundle.RequiredCounterpart(toDNSLabel(script), p.options.Environment)
+	}
+	return toDNSLabel(script)
 }
 
 // isLeftoverClass reports whether only a migration mentions a class. Leaving it out loses no objects, because nodes refuse

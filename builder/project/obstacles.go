@@ -3,7 +3,6 @@ package project
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -162,7 +161,7 @@ var sendsFilesPattern = regexp.MustCompile(`(?i)static|sirv|sendFile|readFile|cr
 
 // checkPagesAreServed refuses a server that leaves the project's front end to a development server.
 func (p *Project) checkPagesAreServed(program *source.Program) error {
-	if p.builtPages == "" || slices.ContainsFunc(slices.Collect(maps.Values(program.OwnCode)), sendsFilesPattern.Match) {
+	if p.builtPages == "" || anyMatches(sendsFilesPattern, program.OwnCode) {
 		return nil
 	}
 	return fmt.Errorf("the server %s does not send the pages in %s: to deploy both, %s", p.entryFile, p.builtPages, p.pagesAndServerAdvice(p.builtPages, p.entryFile))
@@ -226,7 +225,7 @@ func (p *Project) nitroAdvice() string {
 	}
 
 	command := "NITRO_PRESET=" + nitroNodePreset + " " + source.PackageManagerOf(p.realDir).Run("build")
-	if p.choosesBuild {
+	if p.isWritten("build") {
 		return fmt.Sprintf("remove any preset from its configuration, and change build in perigee.toml to %q", command)
 	}
 	return "remove any preset from its configuration, and " + manifestAdvice(fmt.Sprintf("build = %q", command))
@@ -261,7 +260,7 @@ func (f packageFile) productionCommand() string {
 
 // buildLine returns the manifest's line for the build, or "" if the manifest has one.
 func (p *Project) buildLine() string {
-	if p.choosesBuild {
+	if p.isWritten("build") {
 		return ""
 	}
 	return fmt.Sprintf("build = %q", cmp.Or(p.Manifest.Build, source.PackageManagerOf(p.realDir).Run("build")))

@@ -143,7 +143,7 @@ func (p *Project) addBuiltParts() {
 
 	p.Choice = "build output: the server " + server
 	p.containerLines = p.findContainerLines(pkg, output{server: server, listens: true})
-	mayIncludeFiles := !p.choosesInclude && m.Files == "" && !m.RunsOnV8()
+	mayIncludeFiles := !p.isWritten("include") && m.Files == "" && !m.RunsOnV8()
 	if len(dirs) > 0 && mayIncludeFiles {
 		m.Include = append(m.Include, dirs...)
 		p.Choice += ", which can read " + strings.Join(dirs, ", ")

@@ -237,7 +237,7 @@ func (p *Project) namedFilesMode() source.NamedFiles {
 	switch {
 	case p.platform.HasWranglerConfig:
 		return source.IgnoreNamedFiles
-	case p.choosesInclude || p.Manifest.RunsOnV8():
+	case p.isWritten("include") || p.Manifest.RunsOnV8():
 		return source.ReportNamedFiles
 	}
 	return source.BundleNamedFiles

@@ -20,11 +20,8 @@ func (p *Project) checkPageFiles() error {
 	if err != nil {
 		return err
 	}
-	return p.checkLoadedFiles(entries)
-}
 
-// checkLoadedFiles looks for the files that are left out only because of their place: packages, and what Git ignores.
-func (p *Project) checkLoadedFiles(entries []selection.Entry) error {
+	// These files are left out only because of their place: packages, and what Git ignores.
 	var pages []string
 	steps := map[string]string{} // by the name of what is left out
 	for _, e := range entries {

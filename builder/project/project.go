@@ -100,12 +100,6 @@ type Project struct {
 	cargoArtifact string        // the component that Cargo.toml describes, relative to Cargo's target directory
 	washComponent string        // the component that wash's configuration names
 
-	choosesIsolation bool // perigee.toml has the key isolation
-	choosesName      bool // perigee.toml has the key name
-	choosesBuild     bool // perigee.toml has the key build
-	choosesInclude   bool // perigee.toml has the key include
-	choosesSteer     bool // perigee.toml has the key steer
-
 	publishesWorker bool // its Wrangler file sets workers_dev = true
 
 	isWritten func(key string) bool // reports whether perigee.toml has a key
@@ -262,13 +256,8 @@ func read(dir, file string, o Options) (*Project, error) {
 			selectedEnvironment: o.Environment.Name,
 			entryFile:           m.Source,
 			staticDir:           m.Files,
+			isWritten:           isWritten,
 		}
-		p.choosesIsolation = isWritten("isolation")
-		p.choosesName = isWritten("name")
-		p.choosesBuild = isWritten("build")
-		p.choosesInclude = isWritten("include")
-		p.choosesSteer = isWritten("steer")
-		p.isWritten = isWritten
 		p.noteInactiveTriggers(top)
 		p.realDir, err = source.RealPath(dir)
 		p.readStartup(file)

@@ -79,7 +79,7 @@ func (p *Project) publishUnlessRead(code map[string][]byte, suitsVercel bool) bo
 	}
 
 	m := p.Manifest
-	mayBeRead := namesDir || servesFiles || (p.choosesInclude && slices.ContainsFunc(m.Include, isInPublicDir))
+	mayBeRead := namesDir || servesFiles || (p.isWritten("include") && slices.ContainsFunc(m.Include, isInPublicDir))
 	if mayBeRead || !hasFiles || !suitsVercel {
 		p.warn(`clients get the files in public/ only if the code sends them: to publish them all, as Vercel does, ` +
 			`set files = "public" and assets.html_handling = "none" in perigee.toml`)

@@ -53,7 +53,7 @@ func (p *Project) bindRateLimit(name, namespace string, limit, seconds int) {
 	p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: name, Type: bindRateLimit, Resource: address})
 
 	// Each node counts separately, so a client that can choose its region would have several quotas.
-	if !p.choosesSteer {
+	if !p.isWritten("steer") {
 		p.Manifest.Steer = "off"
 	}
 }

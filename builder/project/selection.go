@@ -30,7 +30,7 @@ func (p *Project) readStatic(name string) (text []byte, ok bool) {
 func (p *Project) privateSelector(use selection.Use) selection.Selector {
 	s := selection.Selector{Dir: p.realDir, Use: use, Cache: p.files}
 	for _, name := range p.Manifest.Include {
-		if p.choosesInclude || name == nitroPublicDir {
+		if p.isWritten("include") || name == nitroPublicDir {
 			s.Named = append(s.Named, path.Clean(name))
 		}
 	}

@@ -25,8 +25,8 @@ func (p *Project) isSpinApp(file string) bool {
 	return !namesCode && exists(p.Dir, spintoml.FileName) && wrangler.Find(p.Dir) == ""
 }
 
-// applySpin completes the manifest from spin.toml. isWritten reports whether perigee.toml has a key.
-func (p *Project) applySpin(production *perigee.Manifest, isWritten func(key string) bool) error {
+// applySpin completes the manifest from spin.toml.
+func (p *Project) applySpin(production *perigee.Manifest) error {
 	m, file := p.Manifest, filepath.Join(p.Dir, spintoml.FileName)
 	text, err := strict.ReadThirdPartyConfig(file)
 	if err != nil {
@@ -38,7 +38,7 @@ func (p *Project) applySpin(production *perigee.Manifest, isWritten func(key str
 	}
 	p.spinApp, p.warnings = app, append(p.warnings, app.Warnings...)
 
-	if !isWritten("build") {
+	if !p.isWritten("build") {
 		app.BuildComponent()
 		m.Build = app.Build
 	}
@@ -47,7 +47,7 @@ func (p *Project) applySpin(production *perigee.Manifest, isWritten func(key str
 	p.applySpinVariables()
 
 	err = errors.Join(p.checkFunctionName("application.name", app.Name), p.applySpinFiles(), p.applySpinStores())
-	if err == nil && !isWritten("outbound") {
+	if err == nil && !p.isWritten("outbound") {
 		err = p.applySpinHosts(production)
 	}
 	if err != nil {

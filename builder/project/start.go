@@ -372,7 +372,7 @@ func (p *Project) checkSkippedCommand(skipped string) {
 	runsBuild := m.Build != "" || p.RunsBuildScript()
 	switch {
 	case strings.Contains(m.Release, skipped), strings.Contains(m.Build, skipped):
-	case isMigration && p.isWritten("release"), !isMigration && p.choosesBuild:
+	case isMigration && p.isWritten("release"), !isMigration && p.isWritten("build"):
 	case runsBuild && buildStepPattern.MatchString(skipped):
 	case installPattern.MatchString(skipped): // a missing package fails the deploy
 	case strings.TrimPrefix(skipped, "npx ") == "tsc" && path.Ext(p.entryFile) == ".ts": // the bundler compiles the source

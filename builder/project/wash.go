@@ -55,9 +55,8 @@ func (p *Project) prefersWash(file string) bool {
 	return !namesCode && findWashConfig(p.Dir) != ""
 }
 
-// applyWash completes the manifest of a wasmCloud project with one component. isWritten reports whether perigee.toml
-// has a key.
-func (p *Project) applyWash(production *perigee.Manifest, isWritten func(key string) bool) error {
+// applyWash completes the manifest of a wasmCloud project with one component.
+func (p *Project) applyWash(production *perigee.Manifest) error {
 	file := findWashConfig(p.Dir)
 	c, err := readWashConfig(file)
 	if err != nil {
@@ -70,14 +69,14 @@ func (p *Project) applyWash(production *perigee.Manifest, isWritten func(key str
 	if err := p.applyWashVariables(c.get("workload")); err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	if !isWritten("outbound") {
+	if !p.isWritten("outbound") {
 		p.addPlatformOutbound(production, washOutboundRules(c.get("workload", "allowedHosts")))
 	}
 	p.addWashBucket()
 
 	m, build := p.Manifest, c.get("build")
 	component := build.get("component_path").text()
-	if !isWritten("build") {
+	if !p.isWritten("build") {
 		m.Build = washBuildCommand(build)
 	}
 	if component == "" && exists(p.Dir, cargoFileName) {

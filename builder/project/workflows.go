@@ -77,8 +77,10 @@ func (p *Project) addWranglerWorkflow(c *wrangler.Config, from wrangler.Workflow
 		err = p.applyWorkflowSettings(&w, from)
 	} else if isDeclared && w.Class != "" {
 		err = fmt.Errorf("both this Worker and %s have a Workflow with that name: rename one of them", from.Script)
+	} else if !foreignNamePattern.MatchString(from.Script) {
+		err = fmt.Errorf("invalid script_name %q: %s", from.Script, foreignNameAdvice)
 	} else {
-		w.Function, err = p.workflowOwner(from.Script)
+		w.Function = p.scriptFunction(from.Script)
 	}
 
 	if m.Workflows == nil {
@@ -109,17 +111,6 @@ func (p *Project) applyWorkflowSettings(w *perigee.Workflow, from wrangler.Workf
 		}
 	}
 	return nil
-}
-
-// workflowOwner returns the function for a script_name, as applyWranglerObjects does.
-func (p *Project) workflowOwner(script string) (string, error) {
-	if !foreignNamePattern.MatchString(script) {
-		return "", fmt.Errorf("invalid script_name %q: %s", script, foreignNameAdvice)
-	}
-	if p.options.Environment.Name != "" && p.Manifest.Wrangler.Environment == "" {
-		return bundle.RequiredCounterpart(toDNSLabel(script), p.options.Environment), nil
-	}
-	return toDNSLabel(script), nil
 }
 
 // bindWorkflows gives each Workflow its class of Durable Objects, its bindings and its triggers.

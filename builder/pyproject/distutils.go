@@ -30,12 +30,7 @@ func (c *collector) addDistutils(ctx context.Context) error {
 	if at < 0 || slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(strings.TrimPrefix(name, LibDir+"/"), "distutils/") }) {
 		return nil
 	}
-	site, err := c.install(ctx, &requirements{
-		dir:           c.Dir,
-		file:          distutilsSource,
-		specifiers:    []string{distutilsSource},
-		cacheKeyInput: []byte(distutilsSource),
-	})
+	site, err := c.installOne(ctx, distutilsSource)
 	if err != nil {
 		return fmt.Errorf("%s imports distutils, which Python 3.12 removed: %w", names[at], err)
 	}

@@ -67,6 +67,16 @@ func (c *collector) install(ctx context.Context, r *requirements) (string, error
 	return site, nil
 }
 
+// installOne is install for a requirement that the project does not declare.
+func (c *collector) installOne(ctx context.Context, requirement string) (string, error) {
+	return c.install(ctx, &requirements{
+		dir:           c.Dir,
+		file:          requirement,
+		specifiers:    []string{requirement},
+		cacheKeyInput: []byte(requirement),
+	})
+}
+
 // installer is the command line of uv's or pip's package interface.
 type installer []string
 

@@ -130,12 +130,7 @@ func (c *collector) needsPsycopg2(name string, installed packageVersions) bool {
 
 // replacePackages installs a requirement. It and its dependencies replace the collected packages of the same names.
 func (c *collector) replacePackages(ctx context.Context, requirement string) error {
-	site, err := c.install(ctx, &requirements{
-		dir:           c.Dir,
-		file:          requirement,
-		specifiers:    []string{requirement},
-		cacheKeyInput: []byte(requirement),
-	})
+	site, err := c.installOne(ctx, requirement)
 	if err != nil {
 		return err
 	}
