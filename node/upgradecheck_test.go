@@ -47,13 +47,12 @@ func TestOnlyRevisionsThatMayServeCloseTheWayBack(t *testing.T) {
 }
 
 func TestRefusalAdvisesChangesOnlyIfTheyOpenTheWayBack(t *testing.T) {
-	needs := []levelNeed{{reason: "a new key"}, {reason: "deleted replicas", permanent: true}}
+	needs := []string{"a new key"}
 	previous := refusingLevel(fmt.Appendf(nil, "perigee: --min-level is %d, but this release has the feature level %d\n", feature.Level, feature.Base))
 
 	for want, got := range map[string]string{
-		"deleted replicas: this cannot be undone": explainRefusal(needs, previous),
-		"a new key: change or remove these first": explainRefusal(needs[:1], previous),
-		"a node can go back only to release 0.10": explainRefusal(needs[:1], previous-1),
+		"a new key: change or remove these first": explainRefusal(needs, previous),
+		"a node can go back only to release 0.10": explainRefusal(needs, previous-1),
 	} {
 		if !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
