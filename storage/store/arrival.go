@@ -79,7 +79,6 @@ func (tx *Tx) renameObject(d *Database, key []byte) {
 type Arrival struct {
 	Object  string
 	Copy    uint64
-	Source  uint16
 	Ticket  uint64    // it is 0 until the copy is complete and reserved
 	Touched time.Time // the time of the latest operation
 
@@ -91,7 +90,6 @@ type Arrival struct {
 func scanArrival(row *sqlite3.Stmt) Arrival {
 	return Arrival{
 		Copy:         uint64(row.ColumnInt64(1)),
-		Source:       uint16(row.ColumnInt(2)),
 		Ticket:       uint64(row.ColumnInt64(3)),
 		round:        row.ColumnInt(4),
 		Touched:      timeIn(row, 5),

@@ -134,11 +134,11 @@ type Module struct {
 	Memory  *Limits // imported or defined; nil if the module has no memory
 	Tables  []Limits
 
-	Types, Functions, Globals, Elements, Data int // number of definitions; Functions excludes imports
-	Code                                      int // bytes of all function bodies
-	LargestBody                               int // size of the largest function body in bytes
-	Start                                     bool
-	GrowsTable, GrowsMemory                   bool // the code contains table.grow or memory.grow, respectively
+	Functions, Globals, Elements, Data int // number of definitions; Functions excludes imports
+	Code                               int // bytes of all function bodies
+	LargestBody                        int // size of the largest function body in bytes
+	Start                              bool
+	GrowsTable, GrowsMemory            bool // the code contains table.grow or memory.grow, respectively
 }
 
 // Export returns the export of that name.

@@ -171,7 +171,6 @@ func (c *moduleChecker) checkTypeSection() {
 			c.fail(at, "type", "type form 0x%02x is unknown", form)
 		}
 	}
-	c.out.Types = len(c.types)
 }
 
 func (c *moduleChecker) readValueTypes(l structuralLimit) []ValueType {
