@@ -59,7 +59,7 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 	m, err := parseHopMeta(r.Header)
 	if err != nil {
 		p.log.Warn("rejected a forwarded request with malformed headers", "err", err)
-		p.refuseHop(hw, perigee.RefusedNotAllowed, perigee.Load{}, "")
+		p.refuseHop(hw, perigee.RefusedNotAllowed, perigee.Load{})
 		return
 	}
 	load := p.cfg.Local.Load(m.revision)
@@ -68,11 +68,11 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 	}
 	fn, code := p.validateHop(r, &m, load)
 	if code != "" {
-		p.refuseHop(hw, code, load, "")
+		p.refuseHop(hw, code, load)
 		return
 	}
 	if !p.peerRequestGate.enter() {
-		p.refuseHop(hw, perigee.RefusedDraining, load, "")
+		p.refuseHop(hw, perigee.RefusedDraining, load)
 		return
 	}
 	defer p.peerRequestGate.leave()
@@ -88,9 +88,9 @@ func (p *Proxy) serveHop(w http.ResponseWriter, r *http.Request) {
 	hw.SetLoad(p.cfg.Local.Load(m.revision))
 }
 
-func (p *Proxy) refuseHop(w hopResponder, code perigee.RefuseCode, load perigee.Load, limit string) {
+func (p *Proxy) refuseHop(w hopResponder, code perigee.RefuseCode, load perigee.Load) {
 	p.metrics.requestsServedForPeers.WithLabelValues(string(code)).Inc()
-	w.Refuse(code, load, limit)
+	w.Refuse(code, load, "")
 }
 
 // validateHop checks a forwarded request against this node's view of the cluster. It returns the function or a
