@@ -23,7 +23,7 @@ var fullDisks sync.Map
 
 func TestMain(m *testing.M) {
 	sqlite3.AutoExtension(func(c *sqlite3.Conn) error {
-		nodeDir := filepath.Join(c.Filename("main").String(), "../..")
+		nodeDir := filepath.Join(c.Filename("main").String(), "../../..")
 		if _, full := fullDisks.Load(nodeDir); full {
 			return c.Exec("PRAGMA max_page_count = 1") // SQLite raises this to the present size
 		}
