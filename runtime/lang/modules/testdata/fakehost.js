@@ -41,3 +41,4 @@ export const Written = {};
 export function ignore() {}
 export { ignore as free, ignore as readText, ignore as toSource, ignore as HeaderList, whenReady as whenAnnounced };
 export { ignore as Content, ignore as fromState, ignore as receivedLengths, ignore as withBody, ignore as withCaller };
+export const nodeSettings = undefined;
