@@ -98,7 +98,7 @@ type callPair struct {
 
 // newCallPair loads the programs. With the suffix "-general", one behaves as on a node of 0.10, which frames no messages.
 func newCallPair(t *testing.T) *callPair {
-	p := &callPair{t: t, runtime: open(t, runtime.Config{Dir: enginetest.CodeDir(t), Lines: func(runtime.Line) {}}), calleeFuel: make(chan uint64, 1)}
+	p := &callPair{t: t, runtime: open(t, runtime.Config{Dir: enginetest.CodeDir(t), Lines: func(runtime.Line) {}, DisableLimit: true}), calleeFuel: make(chan uint64, 1)}
 	callerScript := `const calls = {};
 		async function every(list, test) { for (const item of list) if (!await test(item)) return item; return true }
 		export default { fetch: async (request, { S }) => Response.json(await calls[request.url](S)) };`
@@ -134,7 +134,10 @@ type calleeKey struct{}
 func (p *callPair) forward(r *http.Request) (*http.Response, error) {
 	r.Host = r.URL.Host
 	return egress.CallHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		usage, _ := p.runtime.Invoke(r.Context(), r.Context().Value(calleeKey{}).(perigee.RevisionID), w, r, nil) // the caller sees a failure
+		usage, err := p.runtime.Invoke(r.Context(), r.Context().Value(calleeKey{}).(perigee.RevisionID), w, r, nil) // the caller sees a failure
+		if errors.Is(err, runtime.ErrOverloaded) {
+			p.t.Errorf("the callee was refused: %v", err)
+		}
 		select {
 		case p.calleeFuel <- usage.Fuel:
 		default:
