@@ -20,4 +20,4 @@ site: $(MDBOOK) ## build the manual with navigation and search into bin/site (ne
 
 .PHONY: test-site
 test-site: site $(DASHBOARDTOOLS) ## search the manual's site and check its links in a browser (needs chromium and npm)
-	CHROMIUM=$$(command -v chromium) node internal/test/browser/site.mjs bin/site
+	CHROMIUM=$$(command -v chromium) node cmd/perigee/dashboard/browser/site.mjs bin/site

@@ -1,5 +1,5 @@
-// Package browser runs the scripts in this directory, which drive a headless Chromium through the dashboard and deployed
-// functions. It is for tests only.
+// Package browser runs the scripts in cmd/perigee/dashboard/browser, which drive a headless Chromium through the dashboard
+// and deployed functions. They stay there because they share the dashboard's npm packages.
 package browser
 
 import (
@@ -30,7 +30,7 @@ func Run(t *testing.T, script string, args ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(filepath.Dir(strings.TrimSpace(string(goMod))), "internal", "cli", "dashboard")
+	dir := filepath.Join(filepath.Dir(strings.TrimSpace(string(goMod))), "cmd", "perigee", "dashboard")
 	install(t, dir)
 	inputs.Tree(t, dir)
 	cmd := exec.CommandContext(t.Context(), "node", append([]string{filepath.Join(dir, "browser", script)}, args...)...)
