@@ -138,7 +138,7 @@ func TestNodeCertificateWithUnexpectedAltNamesIsRejected(t *testing.T) {
 			chain := l.forge(tc.tmpl, must(NewKey())(t).Public())
 			cert := must(x509.ParseCertificate(chain[0]))(t)
 			_, _, err := claimsOf(cert)
-			wantError(t, err, "read claims of certificate", tc.want)
+			wantError(t, err, tc.want)
 			_, _, err = VerifyNode(l.root.Cert(), l.cluster, chain, l.now)
 			wantError(t, err, "verify node certificate", tc.want)
 		})
