@@ -77,13 +77,16 @@ func checkWorkflows(t *testing.T, property, previousCommit string) {
 	}
 }
 
+// previousLibrary is the library's folder in previousRelease.
+const previousLibrary = "internal/lang/js/workflows/"
+
 // workflowsAt returns the folder below dir that has the library of a commit, or the present one for "".
 func workflowsAt(t *testing.T, dir, commit string) string {
 	if commit == "" {
 		return "./js/workflows"
 	}
 
-	names, err := exec.Command("git", "ls-tree", "--name-only", commit, "js/workflows/").Output()
+	names, err := exec.Command("git", "ls-tree", "--full-tree", "--name-only", commit, previousLibrary).Output()
 	if err != nil || len(names) == 0 {
 		t.Skipf("needs the commit %s: run git fetch --unshallow (%v)", commit, err)
 	}
@@ -92,7 +95,7 @@ func workflowsAt(t *testing.T, dir, commit string) string {
 		t.Fatal(err)
 	}
 	for name := range strings.FieldsSeq(string(names)) {
-		text, err := exec.Command("git", "show", commit+":./"+name).Output()
+		text, err := exec.Command("git", "show", commit+":"+name).Output()
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, folder, path.Base(name)), text, 0o600)
 		}
