@@ -45,7 +45,7 @@ const (
 	tagError  = 6
 	tagBits   = 3
 
-	headerBytes   = 4 // of a value: its size and its tag
+	headerBytes   = 4 // A value begins with its size and its tag.
 	maxChunkBytes = 64 << 10
 )
 

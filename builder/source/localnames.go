@@ -103,7 +103,9 @@ func renamedLocals(lines [][]byte, mappings []lineMappings) map[string]string {
 func mayDeclareLocal(line []byte) bool {
 	has := func(word string) bool { return bytes.Contains(line, []byte(word)) }
 	isTopLevel := bytes.HasPrefix(line, []byte("async function"))
-	return !isTopLevel && (has("function") || has("class") || has("= async ") || has("= ("))
+	hasKeyword := has("function") || has("class")
+	hasArrow := has("= async ") || has("= (")
+	return !isTopLevel && (hasKeyword || hasArrow)
 }
 
 func hasRenamed(byColumn lineMappings) bool {

@@ -115,7 +115,7 @@ type Local struct {
 	DNS               *DNSSettings // nil if this node is no name server
 
 	// Functions that run here
-	BlockedHosts     []routeprofile.Block // of the functions whose routes this node collects
+	BlockedHosts     []routeprofile.Block // covers the functions whose routes this node collects
 	QueueWarnings    []queue.Warning
 	Schedules        []cron.Stats
 	WriteOverloads   []group.Overload

@@ -19,7 +19,7 @@ const maxExaminedFunctions = 100
 
 // Survey has the recent symptoms of the functions that one key may see. Both maps are keyed by function.
 type Survey struct {
-	Routes   map[string][]RouteCounts // of every gateway, if the function has enough symptoms for a finding
+	Routes   map[string][]RouteCounts // covers every gateway, if the function has enough symptoms for a finding
 	Uncaught map[string]Uncaught
 
 	service   *Service
