@@ -62,6 +62,11 @@ func (n *Node) Run(ctx context.Context) error {
 
 	isNewGateway := n.HTTPSAddr() != "" && n.seedFile.Joined() && !n.hasMembershipRecord() // before gossip brings that record
 
+	// Peers can send requests as soon as the mesh runs, so the exporter of their spans starts first and stops last.
+	if n.traceExporter != nil {
+		defer stopComponents([]runningComponent{start("traces", n.traceExporter.Run)})
+	}
+
 	// Start the components in dependency order.
 	link := start("mesh", n.meshLink.Run)
 	gossip := start("gossip", n.gossip.Run)
@@ -135,9 +140,6 @@ func (n *Node) Run(ctx context.Context) error {
 		startGateway(),
 		traffic,
 		geo,
-	}
-	if n.traceExporter != nil {
-		outer = append(outer, start("traces", n.traceExporter.Run)) // stopped after the last request
 	}
 	var health []runningComponent
 	if n.healthListener != nil {
