@@ -212,7 +212,7 @@ uninstrumented = ./runtime/wasm/wasmbin crypto/internal/fips140/edwards25519/...
 	$(addprefix $(wazero)/internal/engine/wazevo/,backend/... frontend ssa) \
 	$(addprefix github.com/evanw/esbuild/internal/js_,ast lexer parser printer)
 # SQLite stays instrumented, or two goroutines could share a connection unnoticed. It checks its own bounds.
-raceflags = -race $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=false) \
+raceflags = -race -toolexec=$(CURDIR)/internal/test/racetool.sh $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=false) \
 	-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-d=checkptr=0
 
 # By default, each instrumented process sleeps for a second before it exits, and nodes start one to compile each guest.
