@@ -331,13 +331,28 @@ func (d *Desired) CertificateFor(host string) *WebEntry {
 	}
 
 	// A host that has passed to a wildcard route may have left a certificate behind, which is no longer renewed.
-	if e := d.Web[WebName{WebCertificate, d.RouteHost(host)}]; e != nil {
+	if e := d.Web[WebName{WebCertificate, d.SubjectFor(host)}]; e != nil {
 		return e
 	}
 	if _, domain, ok := strings.Cut(host, "."); ok {
 		return d.Web[WebName{WebCertificate, "*." + domain}]
 	}
 	return nil
+}
+
+// SubjectFor returns the name for which a certificate is issued to serve host. All hosts that a wildcard stands for share
+// one, so that clients cannot cause work by inventing names.
+func (d *Desired) SubjectFor(host string) string {
+	routeHost, subdomain := d.CutSubdomain(host)
+	if subdomain == "" || strings.HasPrefix(routeHost, "*.") {
+		return routeHost
+	}
+	return "*." + d.Domain
+}
+
+// NeedsCertificate reports whether a certificate for a host or a wildcard would serve any route.
+func (d *Desired) NeedsCertificate(subject string) bool {
+	return d.HasHost(subject) || (len(d.labeledPreviews) > 0 && subject == "*."+d.Domain)
 }
 
 // FunctionsAt returns the functions routed on a host or, for "*.domain", on any direct subdomain.

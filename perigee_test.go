@@ -269,3 +269,62 @@ func TestDomainServesLikeFirstRouteButYieldsToRoutes(t *testing.T) {
 		t.Error("a waiting domain has a host, or a domain uses a wildcard certificate")
 	}
 }
+
+func TestLabelsOfPreviewNeverTakeAnotherFunctionsHost(t *testing.T) {
+	preview := func(of, name string) perigee.Manifest {
+		return perigee.Manifest{Name: name, PreviewLabels: true, Environment: perigee.Environment{Of: of}}
+	}
+	desired := func(more ...perigee.Manifest) *perigee.Desired {
+		functions := map[string]*perigee.Function{}
+		for _, m := range append(more, preview("shop", "shop-p1"), preview("b--shop", "b--shop-p1")) {
+			functions[m.Name] = &perigee.Function{Name: m.Name, Live: &perigee.Revision{Manifest: m}}
+		}
+		claims := map[string][]*perigee.Domain{"claimed--shop-p1.fn.test": {{Function: "other"}}}
+		return perigee.NewDesired(perigee.Desired{Domain: "fn.test", Functions: functions, Domains: new(perigee.Domains).With(claims)})
+	}
+	routed := func(name, host string) perigee.Manifest {
+		return perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host}}}
+	}
+	private := preview("shop", "shop-p2")
+	private.Private = true
+
+	for _, c := range []struct {
+		other                     perigee.Manifest
+		host, function, subdomain string
+	}{
+		{private, "acme--shop-p1.fn.test", "shop-p1", "acme"},
+		{private, "a--c--shop-p1.fn.test", "shop-p1", "a--c"},
+		{private, "a--b--shop-p1.fn.test", "b--shop-p1", "a"},
+		{private, "b--shop-p1.fn.test", "b--shop-p1", ""},
+		{private, "--shop-p1.fn.test", "", ""},
+		{private, "acme--shop-p1.other.test", "", ""},
+		{private, "acme--shop-p2.fn.test", "", ""},
+		{private, "claimed--shop-p1.fn.test", "", ""},
+		{perigee.Manifest{Name: "plain"}, "acme--plain.fn.test", "", ""},
+		{perigee.Manifest{Name: "acme--shop-p1"}, "acme--shop-p1.fn.test", "acme--shop-p1", ""},
+		{routed("acme--shop-p1", "elsewhere.test"), "acme--shop-p1.fn.test", "", ""},
+		{routed("other", "acme--shop-p1.fn.test"), "acme--shop-p1.fn.test", "other", ""},
+		{routed("other", "*.fn.test"), "acme--shop-p1.fn.test", "other", "acme--shop-p1"},
+		{routed("shop", "*.fn.test"), "acme--shop-p1.fn.test", "shop-p1", "acme"},
+		{routed("shop", "*.fn.test"), "acme.fn.test", "shop", "acme"},
+	} {
+		d, function := desired(c.other), ""
+		if fn := d.Lookup(c.host, "/"); fn != nil {
+			function = fn.Name
+		}
+		if _, subdomain := d.CutSubdomain(c.host); function != c.function || subdomain != c.subdomain {
+			t.Errorf("beside %s, %s reaches %q as %q, want %q as %q", c.other.Name, c.host, function, subdomain, c.function, c.subdomain)
+		}
+	}
+
+	// The certificate of the preview's own host does not cover its labels.
+	d := desired()
+	d.Web = map[perigee.WebName]*perigee.WebEntry{}
+	for _, host := range []string{"shop-p1.fn.test", "*.fn.test"} {
+		name := perigee.WebName{Item: perigee.WebCertificate, Name: host}
+		d.Web[name] = &perigee.WebEntry{WebName: name}
+	}
+	if got := d.CertificateFor("acme--shop-p1.fn.test").Name; got != "*.fn.test" {
+		t.Errorf("a label gets the certificate for %s", got)
+	}
+}

@@ -51,6 +51,8 @@ type Desired struct {
 	domainRoutes map[string][]routeEntry // the route of a function's domains, by function
 	routes       map[string][]routeEntry // by host or wildcard, longest path first
 	wildcards    map[string]string       // the wildcards among the keys of routes, by their domain
+
+	labeledPreviews map[string]*Function // the previews that serve LABEL--PREVIEW.DOMAIN, by name
 }
 
 // Observed is the cluster's current state, from node status reports and the membership protocol.
@@ -115,7 +117,7 @@ type routeEntry struct {
 // function (Function.Contested) are omitted. The maps are shared with d, not copied.
 func NewDesired(d Desired) *Desired {
 	d.routes, d.wildcards = map[string][]routeEntry{}, map[string]string{}
-	d.domainRoutes = map[string][]routeEntry{}
+	d.domainRoutes, d.labeledPreviews = map[string][]routeEntry{}, map[string]*Function{}
 	for _, fn := range d.Functions {
 		if r, ok := fn.Live.Manifest.DomainRoute(); ok {
 			d.domainRoutes[fn.Name] = []routeEntry{{cmp.Or(r.Path, "/"), fn}}
@@ -124,6 +126,9 @@ func NewDesired(d Desired) *Desired {
 			d.routes[r.Host] = insertByPathLength(d.routes[r.Host], routeEntry{r.Path, fn})
 			if domain, ok := strings.CutPrefix(r.Host, "*."); ok {
 				d.wildcards[domain] = r.Host
+			}
+			if fn.Live.Manifest.PreviewLabels {
+				d.labeledPreviews[fn.Name] = fn
 			}
 		}
 	}
@@ -213,18 +218,50 @@ func (d *Desired) Hosts() iter.Seq[string] { return maps.Keys(d.routes) }
 // HasHost reports whether host has a route or is a verified domain. Certificates are issued only for such hosts.
 func (d *Desired) HasHost(host string) bool { return len(d.routesAt(host)) > 0 }
 
-// RouteHost returns the wildcard whose routes serve host, or else host itself. As in a certificate, a wildcard stands
-// for one label. A host that has a route of its own never uses a wildcard's, not even for other paths.
+// RouteHost returns the wildcard or the preview's host whose routes serve host, or else host itself. As in a certificate, a
+// wildcard stands for one label. A host that has a route of its own never uses a wildcard's, not even for other paths.
 func (d *Desired) RouteHost(host string) string {
-	if len(d.wildcards) == 0 || len(d.routes[host]) > 0 {
-		return host
+	routeHost, _ := d.CutSubdomain(host)
+	return routeHost
+}
+
+// CutSubdomain is like RouteHost, and also returns the part of host that the wildcard stands for, or "".
+func (d *Desired) CutSubdomain(host string) (routeHost, subdomain string) {
+	if len(d.wildcards)+len(d.labeledPreviews) == 0 || len(d.routes[host]) > 0 {
+		return host, ""
 	}
 
 	label, domain, _ := strings.Cut(host, ".")
-	if wildcard, ok := d.wildcards[domain]; ok && CheckLabel(label) == nil {
-		return wildcard
+	if CheckLabel(label) != nil {
+		return host, ""
 	}
-	return host
+	if domain == d.Domain {
+		if subdomain, preview := d.cutPreview(label); preview != nil && !d.isHostTaken(host, label, preview) {
+			return host[len(subdomain)+len(PreviewLabelSeparator):], subdomain
+		}
+	}
+	if wildcard, ok := d.wildcards[domain]; ok {
+		return wildcard, label
+	}
+	return host, ""
+}
+
+// cutPreview splits LABEL--PREVIEW. Both parts may contain the separator, so the longest name of a function decides. The
+// preview is nil if that function does not serve such hosts.
+func (d *Desired) cutPreview(label string) (subdomain string, preview *Function) {
+	for i := 1; i < len(label); i++ {
+		if name, ok := strings.CutPrefix(label[i:], PreviewLabelSeparator); ok && d.Functions[name] != nil {
+			return label[:i], d.labeledPreviews[name]
+		}
+	}
+	return "", nil
+}
+
+// isHostTaken reports whether a host of the form LABEL--PREVIEW.DOMAIN belongs to another function: as its default host, as
+// its domain, or through its wildcard. Only the wildcard of the preview's own production yields.
+func (d *Desired) isHostTaken(host, label string, preview *Function) bool {
+	isForeign := func(e routeEntry) bool { return e.fn.Name != preview.Live.Manifest.Environment.Of }
+	return d.Functions[label] != nil || len(d.Domains.Claims(host)) > 0 || slices.ContainsFunc(d.routes[d.wildcards[d.Domain]], isForeign)
 }
 
 const (

@@ -158,7 +158,7 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 		return nil, nil
 	}
 
-	name = desired.RouteHost(name) // the hosts of a wildcard route share one certificate
+	name = desired.SubjectFor(name)
 	if c.inIssueBackoff(name, time.Now()) {
 		return nil, errIssueBackoff
 	}
@@ -358,7 +358,7 @@ func (c *certManager) startIssueBackoff(name string, now time.Time) {
 
 // checkIssuanceAllowed is called by certmagic before it loads, obtains or renews a certificate.
 func (c *certManager) checkIssuanceAllowed(_ context.Context, host string) error {
-	if !c.cfg.View().Desired.HasHost(host) {
+	if !c.cfg.View().Desired.NeedsCertificate(host) {
 		return fmt.Errorf("no function is routed at %s", host)
 	}
 	if !c.mayTerminateTLS(host) {

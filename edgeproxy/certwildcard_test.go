@@ -2,6 +2,8 @@ package edgeproxy
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -64,4 +66,23 @@ func TestGatewayWithoutWildcardKeyPassesOtherHostsThrough(t *testing.T) {
 		resp, _ := do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://www.shop.test/", nil))
 		equal(t, "via, with "+certificate, receiptOf(t, resp.Header).Via, via)
 	}
+}
+
+func TestLabelsOfPreviewShareOneCertificateAndNameTheirSubdomain(t *testing.T) {
+	w := newPassWorld(t, newLocal(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, r.Header.Get(headerSubdomain))
+	}))
+	w.change(func(m *perigee.Manifest) { m.PreviewLabels, m.Routes, m.Placement.Residency = true, nil, []string{"fra"} })
+
+	for _, label := range []string{"acme", "xn--bcher-kva", "a--b"} {
+		r := newRequest(t, "GET", "https://"+label+"--hello.fn.test/", nil)
+		r.Header.Set(headerSubdomain, "forged")
+		resp, body := do(t, client(t, w.outside, w.ca, false), r)
+		equal(t, "subdomain", body, label)
+		equal(t, "via", receiptOf(t, resp.Header).Via, "wdc")
+	}
+	equal(t, "certificates", w.ca.signed.Load(), 1)
+
+	_, body := do(t, client(t, w.outside, w.ca, false), newRequest(t, "GET", "https://hello.fn.test/", nil))
+	equal(t, "subdomain of the preview's own host", body, "")
 }

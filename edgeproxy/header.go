@@ -34,6 +34,7 @@ const (
 	headerRegion         = "Perigee-Region"         // region in which the function runs
 	headerClientCountry  = "Perigee-Client-Country" // ISO 3166-1 alpha-2; absent where it is not known
 	headerClientRegion   = "Perigee-Client-Region"  // the client's region; absent if unknown
+	headerSubdomain      = "Perigee-Subdomain"      // the part of the host that a wildcard stands for
 	headerForwardedFor   = "X-Forwarded-For"
 	headerConnectingIP   = "Cf-Connecting-Ip" // the same address, for programs that were written to run behind Cloudflare
 	headerForwardedProto = "X-Forwarded-Proto"

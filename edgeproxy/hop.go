@@ -212,6 +212,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 
 	r = r.WithContext(ctx)
 	p.stripForwardedClaims(r.Header, m)
+	_, m.subdomain = p.cfg.View().Desired.CutSubdomain(canonicalHost(r.Host))
 	m.restoreClientRequest(r, p.cfg.Region)
 	defer func() {
 		if panicked := recover(); panicked != nil {

@@ -75,6 +75,7 @@ type requestMeta struct {
 	authorized   bool           // sent by a user whose key covers the function
 	loggedIn     bool           // the gateway has checked the function's password
 	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
+	subdomain    string         // see Desired.CutSubdomain; a worker derives it from the host
 }
 
 // hopMeta is the metadata that the entry node sends to the worker with a request.
@@ -359,6 +360,9 @@ func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host
 	}
 	if f.replayedFrom != "" {
 		set(headerReplayedFrom, string(f.replayedFrom))
+	}
+	if f.subdomain != "" {
+		set(headerSubdomain, f.subdomain)
 	}
 	set(HeaderRequestID, f.id)
 	set(headerForwardedProto, f.scheme)

@@ -259,6 +259,7 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 // bindFunction assigns the request to a function and applies the function's receipt level.
 func (v *requestState) bindFunction(fn *perigee.Function) {
 	v.setFunction(v.view, fn)
+	_, v.meta.subdomain = v.view.Desired.CutSubdomain(v.host)
 	// A calling function could pass the header on to its own clients.
 	v.publishesParts = (v.proxy.cfg.ServerTiming || v.fn.Live.Manifest.ServerTiming) && perigee.DepthFrom(v.clientRequest.Context()) == 0
 	if level := v.fn.Live.Manifest.Receipt; isValidReceiptLevel(level) {

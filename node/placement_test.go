@@ -21,7 +21,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 	f := cluster(t, "fra", "wdc", "syd")
 	op := operator(f, f.Member("wdc-1")) // this node never has the bundle
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Pin: []string{"fra"}, Near: perigee.NearClient})
-	fn.Secrets = []string{"DB"}
+	fn.Env, fn.Secrets = ownersURL, []string{"DB"}
 	if _, _, err := f.Operator().SetSecret(t.Context(), "shop", "DB", []byte("hunter2"), &fn.Placement); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestPlacementMoveFailsNoRequest(t *testing.T) {
 
 	// A placement override survives a deploy of other code, and a rollback.
 	fn = pack(t, "shop", wasmtest.Answer("two"), fn.Placement)
-	fn.Secrets = []string{"DB"}
+	fn.Env, fn.Secrets = ownersURL, []string{"DB"}
 	second := deploy(t, f, fn)
 	for _, want := range []perigee.RevisionID{second.Revision, first.Revision} {
 		if s := status(t, op, "shop"); s.Live.ID != want || !slices.Equal(s.Policy().Residency, []string{"eu"}) || len(s.Policy().Pin) > 0 || s.Policy().Max != 2 {

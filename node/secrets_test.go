@@ -12,8 +12,11 @@ import (
 	"github.com/perigee-edge/perigee/runtime/wasm/wasmbin/wasmtest"
 )
 
-// said returns the response of the guest when it has one value in its environment.
-func said(value string) string { return "DB=" + value + "\x00" }
+// ownersURL replaces the address that a node would add, whose port differs between the nodes of a test.
+var ownersURL = map[string]string{"PERIGEE_URL": "https://shop.test"}
+
+// said returns the response of the guest when it has one secret and ownersURL in its environment.
+func said(value string) string { return "DB=" + value + "\x00PERIGEE_URL=https://shop.test\x00" }
 
 // TestSecretsReachOnlyAllowedNodes follows a secret from the user who sets it to the guests, and to a node that is
 // allowed later. No other node can read it, and no disk has it in plaintext.
@@ -22,7 +25,7 @@ func TestSecretsReachOnlyAllowedNodes(t *testing.T) {
 	f := cluster(t, "fra", "fra", "wdc")
 	op := f.Operator()
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Residency: []string{"eu"}, Warm: map[string]int{"fra": 2}})
-	fn.Secrets = []string{"DB"}
+	fn.Env, fn.Secrets = ownersURL, []string{"DB"}
 	_, _, err := deployAs(t.Context(), op, fn)
 	wantError(t, "deploy without a value", err, "secret DB has no value", "perigee secret set shop DB")
 	_, to, err := op.SetSecret(t.Context(), "shop", "DB", []byte("hunter2"), &fn.Placement)
@@ -82,7 +85,7 @@ func TestReplicaThatOnlyStoresAFunctionGetsItsSecrets(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra")
 	fn := pack(t, "shop", wasmtest.Environ(), perigee.Policy{Warm: map[string]int{"fra": 1}})
-	fn.Secrets = []string{"DB"}
+	fn.Env, fn.Secrets = ownersURL, []string{"DB"}
 	if _, _, err := f.Operator().SetSecret(t.Context(), "shop", "DB", []byte("hunter2"), &fn.Placement); err != nil {
 		t.Fatal(err)
 	}

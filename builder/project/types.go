@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/builder/source"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // DeclarationsHeader is the first line of the file that Declarations returns.
@@ -28,7 +29,7 @@ var (
 // Declarations returns a TypeScript declaration file in which Perigee.Env describes the project's env. Its imports are
 // relative to dir.
 func (p *Project) Declarations(dir string) string {
-	types := map[string]string{}
+	types := map[string]string{manifest.URLVariable: "string"}
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(p.Manifest.Env)), p.Manifest.Secrets) {
 		types[name] = "string"
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,21 @@ func newPreview(t *clusterTarget) *cobra.Command {
 	c := newCommandGroup("preview", "List and remove the previews of branches", newPreviewLs(t), newPreviewRm(t))
 	c.Long = previewHelpText
 	return c
+}
+
+// printPreviewLabels shows the hosts that stand in for production's wildcard route.
+func printPreviewLabels(w io.Writer, s *admin.FunctionStatus) {
+	if !s.Live.Manifest.PreviewLabels || len(s.URLs) == 0 {
+		return
+	}
+
+	room := perigee.MaxLabel - len(perigee.PreviewLabelSeparator+s.Name)
+	if room < 1 {
+		fmt.Fprintln(w, "the preview's name leaves no room for the wildcard's hosts: deploy with --preview and a shorter name")
+		return
+	}
+	pattern := strings.Replace(s.URLs[0], "//", "//LABEL"+perigee.PreviewLabelSeparator, 1)
+	fmt.Fprintf(w, "  %s for the wildcard route, where LABEL has up to %s\n", pattern, display.Plural(room, "character"))
 }
 
 const previewHelpText = `A preview is a branch's copy of a function, with its own URL and data. For a preview of each pull

@@ -57,6 +57,7 @@ func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, e perigee.Environ
 	m := isolate(top, e, table.Inherit)
 	if name == perigee.PreviewEnvironment {
 		m.Placement.Warm = nil
+		m.PreviewLabels = slices.ContainsFunc(top.Routes, func(r perigee.Route) bool { return manifest.IsWildcard(r.Host) && r.Redirect == "" })
 	}
 	if table.Budget.For == perigee.BudgetAccount { // the table asks for the account's budget
 		m.Account = top.Account

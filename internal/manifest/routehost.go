@@ -55,7 +55,7 @@ func CertificateName(d *perigee.Desired, host string) string {
 	if e := d.CertificateFor(host); e != nil {
 		return e.Name
 	}
-	return d.RouteHost(host)
+	return d.SubjectFor(host)
 }
 
 // CNAMETarget returns the name at which the CNAME records of a function's hosts point.

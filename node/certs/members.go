@@ -236,7 +236,7 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	if !time.Now().Before(cert.Leaf.NotAfter) {
 		return fmt.Errorf("import a certificate for %s: it expired at %v", in.Host, cert.Leaf.NotAfter)
 	}
-	if route := s.cfg.Gossip.View().Desired.RouteHost(in.Host); route != in.Host {
+	if route := s.cfg.Gossip.View().Desired.SubjectFor(in.Host); route != in.Host {
 		return fmt.Errorf("import a certificate for %s: it uses the certificate of the route %s: import that, or add a route for this host", in.Host, route)
 	}
 	if s.cfg.Gossip.View().Desired.ServedDomain(in.Host) != nil {

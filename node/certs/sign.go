@@ -96,7 +96,7 @@ func (s *Signer) signCSR(der []byte, node perigee.NodeClaims) ([]byte, error) {
 	}
 	desired := s.gossip.View().Desired
 	for _, name := range csr.DNSNames {
-		if !desired.HasHost(name) {
+		if !desired.NeedsCertificate(name) {
 			return nil, fmt.Errorf("no function serves %q", name)
 		}
 		if rule, ok := placement.Terminates(desired, name, node); !ok {

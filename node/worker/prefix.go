@@ -50,6 +50,9 @@ func routePrefixToStrip(m *perigee.Manifest, d *perigee.Desired, r *http.Request
 		routes = []perigee.Route{route}
 	} else if !slices.ContainsFunc(routes, isOnHost) {
 		host = manifest.WildcardOf(host)
+		if m.PreviewLabels {
+			host = m.Name + "." + d.Domain
+		}
 	}
 
 	for _, route := range routes {

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -68,7 +66,7 @@ func (l *located) sign(ctx context.Context, m *perigee.Manifest, name string, in
 	path := signedurl.Sign(m.Name, routes[0].Path, grant, secret)
 	host := manifest.RoutedSampleHost(v.Desired, routes[0].Host)
 	return &SignedURL{
-		URL:     "https://" + host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path,
+		URL:     "https://" + host + manifest.PublicPort(v.Observed) + path,
 		Path:    path,
 		Expires: grant.Expires * 1000,
 	}, nil
@@ -105,21 +103,6 @@ func parseGrant(key string, q url.Values, now time.Time) (signedurl.Grant, error
 		return g, invalid("the content type and the file name may each have %d bytes, without control characters", maxURLOptionBytes)
 	}
 	return g, checkKeys(key)
-}
-
-// publicPort returns ":PORT" if clients reach a node's HTTPS on an unusual port. node may be nil.
-func publicPort(node *perigee.Peer) string {
-	if node == nil {
-		return ""
-	}
-	address, _ := netip.ParseAddrPort(node.HTTPS) // invalid on a node that is no gateway
-	if len(node.Public) > 0 {
-		address = node.Public[0]
-	}
-	if address.Port() == 0 || address.Port() == 443 {
-		return ""
-	}
-	return fmt.Sprint(":", address.Port())
 }
 
 func (l *located) ensureSigningKey(ctx context.Context) ([]byte, error) {

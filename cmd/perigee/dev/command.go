@@ -18,13 +18,20 @@ func (d *session) runCommand(ctx context.Context) error {
 		if err := failures[f]; err != nil {
 			errs = append(errs, fmt.Errorf("%s%w", d.label(f.name), err))
 		}
-
-		// Some clients resolve localhost only to ::1, or send it to a web proxy.
-		url := strings.Replace(f.proxy.address, "localhost", d.Address.localIP(), 1)
-		functions = append(functions, FunctionInfo{Name: f.name, URL: url})
+		functions = append(functions, FunctionInfo{Name: f.name, URL: f.localURL()})
 	}
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
 	return d.Command(functions)
+}
+
+// localURL returns the address at which the session's user, or its command, reaches the function.
+func (f *function) localURL() string {
+	if f.session.Command == nil {
+		return f.proxy.address
+	}
+
+	// Some clients resolve localhost only to ::1, or send it to a web proxy.
+	return strings.Replace(f.proxy.address, "localhost", f.session.Address.localIP(), 1)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -163,12 +164,25 @@ func (f *function) adaptManifest(p *project.Project) {
 	}
 
 	servePrivateLocally(notes, m)
+	f.setLocalURL(m)
 	standInForOwners(notes, m, d.cluster.Members()[0].View().Desired)
 
 	// Tests need their empty databases migrated, but an external one is not ours to change.
 	if d.Command == nil || !hasOnlyOwnDatabases(m) {
 		skipRelease(notes, m, d.Context)
 	}
+}
+
+// setLocalURL gives a function the address of its proxy in place of that of its route, unless the owner has set one.
+func (f *function) setLocalURL(m *perigee.Manifest) {
+	if f.proxy == nil || f.session.RouteHost || slices.Contains(m.Secrets, manifest.URLVariable) {
+		return
+	}
+
+	address := f.localURL() + strings.TrimSuffix(manifest.AddressRoute(m).Path, "/")
+	env := map[string]string{manifest.URLVariable: address}
+	maps.Copy(env, m.Env)
+	m.Env = env
 }
 
 // unsetSecrets returns the secrets of a function that have no value.

@@ -11,12 +11,15 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/reqctx"
@@ -106,6 +109,17 @@ func (f *functionProxy) setDeployResult(err error) {
 	}
 }
 
+// routeHostFor returns the host to which the proxy sends a request for a local one. LABEL.localhost stands in for the
+// function's wildcard route.
+func routeHostFor(d *perigee.Desired, routes []perigee.Route, local string) string {
+	label, isSubdomain := strings.CutSuffix(strings.ToLower((&url.URL{Host: local}).Hostname()), ".localhost")
+	wildcard := slices.IndexFunc(routes, func(r perigee.Route) bool { return manifest.IsWildcard(r.Host) })
+	if isSubdomain && wildcard >= 0 && perigee.CheckLabel(label) == nil {
+		return strings.Replace(routes[wildcard].Host, "*", label, 1)
+	}
+	return manifest.RoutedSampleHost(d, routes[0].Host)
+}
+
 // receiptIDPattern matches the request ID in a receipt.
 var receiptIDPattern = regexp.MustCompile(`\bid=([0-9a-f]+)`)
 
@@ -130,7 +144,7 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
-	host := manifest.RoutedSampleHost(m.View().Desired, routes[0].Host)
+	host := routeHostFor(m.View().Desired, routes, r.Host)
 	local, public := "http://"+r.Host, "https://"+host
 	showsRouteHost := f.showsRouteHost.Load()
 	var isUploaded atomic.Bool
