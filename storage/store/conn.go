@@ -22,6 +22,8 @@ type conn struct {
 	durable    bool
 	broken     bool // a statement failed, so the connection is not reused
 
+	zeroesPages bool // see zeroFreedPages
+
 	settings       Settings // the last ones read
 	settingsRecord string   // their stored form; "" before the first read
 }
@@ -59,6 +61,25 @@ func (db *DB) connect() (_ *conn, err error) {
 		c.close()
 		return nil, err
 	}
+	return c, nil
+}
+
+// connectWriter requires db.writing.
+func (db *DB) connectWriter() (*conn, error) {
+	c, err := db.connect()
+	if err != nil {
+		return nil, err
+	}
+	if err := c.transact("BEGIN", func(tx *Tx) error {
+		if tx.MayHaveTenants() {
+			tx.zeroFreedPages()
+		}
+		return nil
+	}); err != nil {
+		c.close()
+		return nil, err
+	}
+	db.spotless = db.spotless && c.zeroesPages
 	return c, nil
 }
 

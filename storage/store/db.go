@@ -77,6 +77,8 @@ type DB struct {
 	// locked, and testing/synctest stops its clock while a goroutine waits for a mutex.
 	writing chan struct{}
 	writer  *conn
+	// spotless means that the file was rewritten, and that every page which was freed since then has been overwritten.
+	spotless bool
 
 	mu      sync.Mutex          // guards the fields below
 	readers []*conn             // idle connections
@@ -150,7 +152,7 @@ func (db *DB) Update(mode SyncMode, f func(*Tx) error) (err error) {
 		return err
 	}
 	if db.writer == nil {
-		if db.writer, err = db.connect(); err != nil {
+		if db.writer, err = db.connectWriter(); err != nil {
 			return err
 		}
 	}

@@ -12,21 +12,21 @@ import (
 const maxRewriteBytes = 32 << 20
 
 // DeletedData reports whether this transaction has deleted the last rows of something that must be erased from the file,
-// such as a dropped bucket.
+// such as a dropped bucket or the database of a tenant.
 func (tx *Tx) DeletedData() bool { return tx.deletedData }
 
 // Erase removes deleted data from the file and the write-ahead log. One call takes a bounded time, and must be repeated
 // until it reports that it is done.
 //
 // A small database is rewritten. In a large one, SQLite has overwritten the deleted rows in pages that are still in use,
-// and Erase cuts off all other pages. That can leave fragments of rows that SQLite once moved within a page.
+// and Erase cuts off all other pages. That can leave fragments in pages that were reused, but none of a tenant (tenant.go).
 func (db *DB) Erase() (done bool, err error) { return db.erase(maxRewriteBytes) }
 
 func (db *DB) erase(maxRewrite int64) (done bool, err error) {
 	var rewrite, more bool
 	if err := db.Update(NoSync, func(tx *Tx) error {
 		used := (tx.queryInt("PRAGMA page_count") - tx.queryInt("PRAGMA freelist_count")) * tx.queryInt("PRAGMA page_size")
-		if rewrite = used <= maxRewrite; !rewrite {
+		if rewrite = used <= maxRewrite && !db.spotless; !rewrite {
 			more = tx.Shrink(0)
 		}
 		return nil
@@ -74,8 +74,12 @@ func (db *DB) checkpoint(rewrite bool) (done bool, err error) {
 	// Readers keep the old pages alive. The first checkpoint finds out whether there are any before the work is done.
 	if done, err = truncateLog(c); done && rewrite {
 		if err = classify(c.Exec("VACUUM")); err == nil {
+			db.spotless = db.writer.zeroesPages
 			done, err = truncateLog(c)
 		}
+	}
+	if done && err == nil { // the cached pages are not scrubbed, and would return to the log with their next change
+		err = classify(c.ReleaseMemory())
 	}
 	if err != nil {
 		db.writer.close()

@@ -127,6 +127,10 @@ func (tx *Tx) namespaceRows() (list []*Namespace) {
 
 func (tx *Tx) createNamespace(from Namespace) *Namespace {
 	tx.use(Databases | Objects)
+	if HoldsTenants(from.Name) {
+		tx.zeroFreedPages()
+	}
+
 	n := &Namespace{
 		id:      tx.queryInt("SELECT max(id) FROM namespaces") + 1,
 		Name:    from.Name,

@@ -131,9 +131,10 @@ func (tx *Tx) deleteObject(d *Database, now time.Time, budget int) int {
 // dropObjectDatabase deletes as many rows as a budget allows, and leaves the others to sweep. It returns the remaining budget.
 func (tx *Tx) dropObjectDatabase(d *Database, now time.Time, budget int) int {
 	tx.countObject(d, -1, 0, 0)
+	d.erasing = tx.isTenant(d.object)
 	d.object, d.dropped = nil, true
 	if budget = tx.deleteDatabase(d, budget); budget <= 0 {
-		tx.exec("UPDATE databases SET name = NULL, due = ? WHERE id = ?", now.UnixMilli(), d.id)
+		tx.exec("UPDATE databases SET name = NULL, due = ?, erasing = ? WHERE id = ?", now.UnixMilli(), d.erasing, d.id)
 	}
 	return budget
 }

@@ -52,5 +52,8 @@ func (v unmappedVFS) OpenFilename(name *vfs.Filename, flags vfs.OpenFlag) (vfs.F
 	if flags&vfs.OPEN_WAL != 0 {
 		return v.logs.open(name.String(), file), flags, nil
 	}
+	if flags&vfs.OPEN_MAIN_DB != 0 {
+		return databaseFile{file.(osFile)}, flags, nil
+	}
 	return struct{ osFile }{file.(osFile)}, flags, nil
 }
