@@ -37,7 +37,8 @@ type Group struct {
 	db        atomic.Pointer[store.DB] // replaced by a snapshot
 	status    atomic.Pointer[Status]
 	applied   atomic.Uint64
-	confirmed atomic.Int64 // when the replica last knew that it was up to date, in Unix nanoseconds
+	erased    atomic.Uint64 // see Erased
+	confirmed atomic.Int64  // when the replica last knew that it was up to date, in Unix nanoseconds
 	// undelivered counts the messages that wait for the goroutine. One of them may be about a write.
 	undelivered atomic.Int64
 	// holdsReplies is set while a write may be applied here without being on the learner that it waits for.
@@ -83,7 +84,7 @@ type Group struct {
 	incoming      *stagedSnapshot
 	lineage       lineage
 	logHolds      []*LogHold
-	erasureWaits  int // the attempts to erase that a LogHold has postponed
+	erasureWaits  int // the attempts to erase that a LogHold or a member has postponed
 	comparedAt    map[perigee.NodeID]time.Time
 	orphaned      bool     // see Status.Orphaned
 	winner        *history // the copy to which this one has given way
@@ -276,7 +277,7 @@ func (g *Group) restart() error {
 		// The standby was behind before the restart, so assume that it lacks even the last entry.
 		g.aheadUpTo = g.raftLog.last
 	}
-	g.scheduleErasure() // the files may still contain a bucket that was deleted before the restart
+	g.scheduleErasure() // the files may still contain data that was deleted before the restart
 	g.applied.Store(g.state.Applied)
 
 	// A sole voter needs no other vote, so it does not wait for an election timeout.

@@ -26,7 +26,7 @@ type persistentState struct {
 	Vote   uint64 `json:"vote"`
 	Commit uint64 `json:"commit"`
 
-	// Erase is the index by which a bucket was deleted whose data may still be in the files, or 0.
+	// Erase is the index by which data was deleted that may still be in the files, or 0.
 	Erase uint64 `json:"erase,omitempty"`
 
 	Applied       uint64        `json:"applied"` // 0 = the replica is still empty

@@ -8,7 +8,7 @@ import (
 const (
 	// maxStalledLog replaces maxLog for a LogHold whose reader makes no progress.
 	maxStalledLog = 256 << 20
-	// maxErasureWaits is how many times erasureDelay a LogHold can postpone the erasure of deleted data.
+	// maxErasureWaits is how many times erasureDelay a LogHold, or a member that is catching up, can postpone the erasure of deleted data.
 	maxErasureWaits = 600
 )
 

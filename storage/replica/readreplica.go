@@ -95,20 +95,37 @@ func (r *ReadReplica) apply(frame feedFrame, in *bufio.Reader) error {
 			return err
 		}
 	}
-	if err := db.Update(store.NoSync, func(tx *store.Tx) error {
+	var erase bool
+	err := db.Update(store.NoSync, func(tx *store.Tx) error {
 		for i, c := range commands {
 			tx.Apply(frame.Commands[i].Index, c)
 		}
-		if tx.DeletedData() {
+		erase = tx.DeletedData()
+		if erase && !tx.MayHaveTenants() { // tenants are erased too often for a new copy each time
 			return errDataDeleted
 		}
 		return nil
-	}); err != nil {
+	})
+	if err == nil && erase {
+		err = eraseInPlace(db)
+	}
+	if err != nil {
 		r.Erase()
 		return err
 	}
 	r.advance(db, frame.Position)
 	return nil
+}
+
+// eraseInPlace gives up if readers are in the way.
+func eraseInPlace(db *store.DB) error {
+	const attempts = 10
+	for range attempts {
+		if done, err := db.Erase(); done || err != nil {
+			return err
+		}
+	}
+	return errDataDeleted
 }
 
 func (r *ReadReplica) advance(db *store.DB, p Position) (previous *store.DB) {
