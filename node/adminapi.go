@@ -89,6 +89,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		SQL: &adminapi.SQL{
 			Member:     member,
 			Changes:    n.changes,
+			Groups:     n.groups,
 			Statements: n.sql,
 			Databases:  n.sqlAdmin,
 			Fallback:   n.groups.Fallback,

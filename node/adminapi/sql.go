@@ -32,6 +32,7 @@ type SQL struct {
 	*Member
 
 	Changes    *history.Recorder
+	Groups     *group.Service
 	Statements *sqldb.Service
 	Databases  *sqldb.Admin
 	Fallback   func(*perigee.View, *perigee.Function) *perigee.Manifest

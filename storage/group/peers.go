@@ -60,6 +60,7 @@ func (s *Service) peerRoutes() map[string]PeerHandler {
 		"GET /state/room":                         s.serveRoom,
 		"POST /state/size/{function}":             s.serveSize,
 		"GET /state/report":                       s.serveReport,
+		"GET /state/erasure/{function}":           s.serveErasure,
 		"GET /state/replication/{function}":       s.serveReplication,
 		"POST /state/raft/{kind}/{function...}":   s.serveReplica,
 	}
