@@ -29,7 +29,7 @@ var referenceSections = []referenceSection{
 		intro:   "A key without a stated default is `false`, 0 or empty. Sizes are whole numbers followed by `B`, `KiB`, `MiB` or `GiB`. Durations are written like `30s` or `1m30s`.",
 		keys: []referenceKey{
 			{"name", "The function's name, which is also part of its default host name.", "A DNS label: 1 to 63 characters from a-z, 0-9 and `-`, with no `-` at either end"},
-			{"compatibility", "Selects nothing. It is needed once, as your consent, to deploy over a revision that has the defaults of a release before 0.10.", "`\"0.10\"`"},
+			{"compatibility", "Selects nothing. Set it only if a deploy or an [upgrade step](../../CHANGELOG.md#upgrading) asks for it.", "`\"0.10\"`"},
 			{"account", "The [billing](../operate/bill.md) account.", "Same as `name`"},
 			{"build", "The command that builds the function. It runs only on your machine.", "A shell command"},
 			{"wasm", "The WebAssembly module. Omit it if you set `source` or `[container]`.", "A relative path inside the manifest's directory, not a symbolic link. The module is limited to 64 MiB and in compilation cost (`compile-cpu`)."},

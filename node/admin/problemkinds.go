@@ -517,7 +517,7 @@ var ProblemKinds = []ProblemInfo{
 	{
 		Name:        "state_fixed",
 		Severity:    "info",
-		Description: "An earlier release created a function's state, so its primary does not follow its traffic until you run `perigee state move FUNCTION --auto`.",
+		Description: "A function's primary stays on a node that nobody chose. Let it follow its traffic with `perigee state move FUNCTION --auto`, or name its node to keep it there.",
 	},
 	{
 		Name:        "read_replica",
