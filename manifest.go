@@ -184,6 +184,43 @@ type Database struct {
 	HistorySize Bytes    `toml:"history_size" json:"history_size,omitempty"` // size limit of those versions; 0 = the default
 
 	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed database keeps; "" = its name
+
+	Many         bool `toml:"many" json:"many,omitempty"`                   // there is one database for each tenant, and the other keys apply to each
+	MaxDatabases int  `toml:"max_databases" json:"max_databases,omitempty"` // limit of the number of tenants; 0 = DefaultMaxDatabases
+}
+
+// DefaultMaxDatabases is the default of Database.MaxDatabases.
+const DefaultMaxDatabases = 10_000
+
+// HasTenants reports whether the function declares a database for each tenant.
+func (m *Manifest) HasTenants() bool {
+	for _, d := range m.SQL {
+		if d.Many {
+			return true
+		}
+	}
+	return false
+}
+
+// tenantNamespacePrefix has a hyphen, so that no class of a program can begin with it.
+const tenantNamespacePrefix = "sql-"
+
+// TenantNamespace returns the namespace of objects that holds the tenants' databases of a declaration, given its stored name.
+func TenantNamespace(stored string) string { return tenantNamespacePrefix + stored }
+
+// TenantsOfNamespace is the inverse of TenantNamespace. It reports false for any other namespace.
+func TenantsOfNamespace(namespace string) (stored string, ok bool) {
+	return strings.CutPrefix(namespace, tenantNamespacePrefix)
+}
+
+var tenantNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}$`)
+
+// CheckTenantName returns an error unless a text can be the name of a tenant.
+func CheckTenantName(name string) error {
+	if !tenantNamePattern.MatchString(name) {
+		return fmt.Errorf("invalid tenant name %.80q: use 1 to 63 lower-case letters, digits, - and _, starting with a letter or digit", name)
+	}
+	return nil
 }
 
 // BlobStore configures a store of files, which is kept where the function's placement allows.
@@ -241,10 +278,13 @@ const (
 	ObjectsAtPrimary = "primary" // new objects start at the function's primary, and no object moves by itself
 )
 
-// PlacesObjects reports whether each of the function's Durable Objects is placed by itself. Objects that an earlier
-// revision has placed exist whatever the result.
+// UsesCells reports whether the function has data that can be in further cells: Durable Objects, or tenants' databases.
+func (m *Manifest) UsesCells() bool { return m.HasObjects() || m.HasTenants() }
+
+// PlacesObjects reports whether each of the function's Durable Objects and tenants' databases is placed by itself. Those that
+// an earlier revision has placed exist whatever the result.
 func (m *Manifest) PlacesObjects() bool {
-	if !m.HasObjects() || m.Replication == ReplicationAsync { // a move relies on commits that survive a failover
+	if !m.UsesCells() || m.Replication == ReplicationAsync { // a move relies on commits that survive a failover
 		return false
 	}
 	return m.ObjectPlacement != ObjectsAtPrimary

@@ -1,27 +1,35 @@
 package node
 
 import (
+	"context"
+	"errors"
+	"io/fs"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/bundle"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
 )
 
-// initSQL sets up the services that hold the pages of databases, and run the statements of guests and operators.
-func (n *Node) initSQL() {
-	groups := n.groups
+// initDatabaseFiles sets up the service that holds the pages of databases.
+func (n *Node) initDatabaseFiles() {
 	n.files = pagefile.New(pagefile.Config{
-		Groups: groups,
+		Groups: n.groups,
 		View:   n.View,
 		Logger: n.log,
 		Resolve: func(m *perigee.Manifest, name string) (function, database string, err error) {
 			return sqldb.Resolve(n.View(), m, name, n.Claims())
 		},
 	})
+}
+
+// initSQL sets up the services that run the statements of guests, and the commands of operators.
+func (n *Node) initSQL() {
+	groups := n.groups
 	n.sqlAdmin = sqldb.NewAdmin(sqldb.AdminConfig{
 		Groups: groups,
 		Pages:  n.files.Set(),
@@ -41,8 +49,25 @@ func (n *Node) initSQL() {
 			ShareCPU:  n.runtime.ShareCPU,
 			ChargeCPU: n.runtime.ChargeCPU,
 		},
-		Observe: newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
+		Objects:    n.objectStore,
+		Locality:   n.objects.Locality(),
+		Migrations: n.loadMigrations,
+		Observe:    newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
 	})
+}
+
+// loadMigrations implements sqldb.Config.Migrations. It fetches a bundle that this node does not have.
+func (n *Node) loadMigrations(ctx context.Context, rev *perigee.Revision) (fs.FS, error) {
+	b, err := n.bundleStore.Load(rev.Bundle)
+	if errors.Is(err, bundle.ErrNotFound) || errors.Is(err, bundle.ErrCorrupt) {
+		if err = n.replicator.Ensure(ctx, rev, perigee.Held, ""); err == nil {
+			b, err = n.bundleStore.Load(rev.Bundle)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return b.Migrations, nil
 }
 
 // newSQLMetrics registers the metrics of the SQL service, and returns the function that records a guest's call.

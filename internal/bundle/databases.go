@@ -19,6 +19,7 @@ import (
 
 const (
 	maxDatabases    = 32
+	maxTenants      = 1_000_000
 	minDatabaseSize = perigee.MiB
 	minHistoryAge   = perigee.Duration(time.Hour)
 	maxHistoryAge   = perigee.Duration(3650 * 24 * time.Hour)
@@ -54,6 +55,8 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		}
 		databaseByFile[file] = name
 
+		c.checkTenants(key, d)
+
 		// The remaining keys apply only to the function that owns the database.
 		if d.Function != "" {
 			continue
@@ -70,6 +73,26 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if t := d.MigrationsTable; len(t) > maxStoreLabel || strings.ContainsRune(t, 0) || strings.HasPrefix(strings.ToLower(t), "sqlite_") {
 			c.addProblem(key+".migrations_table", "%s is not a usable table name: choose another, or omit it for d1_migrations", quote(t))
 		}
+	}
+}
+
+// checkTenants checks the keys many and max_databases, and those that cannot be combined with them.
+func (c *manifestChecker) checkTenants(key string, d perigee.Database) {
+	switch {
+	case !d.Many && d.MaxDatabases != 0:
+		c.addProblem(key+".max_databases", "this key needs many = true: add that, or remove it")
+	case d.MaxDatabases < 0 || d.MaxDatabases > maxTenants:
+		c.addProblem(key+".max_databases", "%d is out of range: use 1 to %d", d.MaxDatabases, maxTenants)
+	}
+	if !d.Many {
+		return
+	}
+
+	if d.Function != "" || len(d.AllowedFunctions) > 0 {
+		c.addProblem(key+".many", "tenants' databases cannot be shared: remove function and allowed_functions, and let other functions call the owner")
+	}
+	if d.Reads == "local" {
+		c.addProblem(key+".reads", "a tenant's database has no local copies, because it moves to its users: remove this key")
 	}
 }
 

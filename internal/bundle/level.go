@@ -21,6 +21,16 @@ var manifestKeyLevels = []struct {
 }{
 	{14, `isolation = "server"`, manifest.IsServer, `set isolation = "single" in perigee.toml for one long-lived instance, or isolation = "request" for fresh memory in each request`},
 	{14, `"tcp://*:PORT" under outbound`, allowsAnyTCPHost, ""},
+	{14, `many = true under [sql]`, hasTenantKeys, ""},
+}
+
+func hasTenantKeys(m *perigee.Manifest) bool {
+	for _, d := range m.SQL {
+		if d.Many || d.MaxDatabases != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func allowsAnyTCPHost(m *perigee.Manifest) bool {

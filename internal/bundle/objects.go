@@ -100,8 +100,8 @@ func (c *manifestChecker) checkObjectPlacement(m *perigee.Manifest) {
 	case m.ObjectPlacement != perigee.ObjectsNearUsers:
 	case m.Replication == perigee.ReplicationAsync:
 		c.addProblem(key, `objects cannot move with replication = "async", because a failover could undo half of a move: remove one of the two keys`)
-	case !m.HasObjects():
-		c.addProblem(key, "the function implements no Durable Object class: remove this key, or set it in the function that does")
+	case !m.UsesCells():
+		c.addProblem(key, "the function implements no Durable Object class and has no database with many = true: remove this key, or set it in the function that does")
 	}
 }
 

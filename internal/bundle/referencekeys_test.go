@@ -116,6 +116,8 @@ var referenceSections = []referenceSection{
 			{"stored_as", "The earlier name of a [renamed](../data/storage.md#renaming-a-store) database.", ""},
 			{"migrations", "The directory of [migrations](../data/sql.md#migrations).", ""},
 			{"migrations_table", "The table that records them. The default is `d1_migrations`.", ""},
+			{"many", "There is [one database for each tenant](sql-api.md#tenants), and the other keys apply to each. It cannot be changed later, or combined with sharing or `reads = \"local\"`.", ""},
+			{"max_databases", "The limit of their number. The default is 10,000.", "1 to 1,000,000"},
 			{"allowed_functions", "The other functions that may [use the database](../data/storage.md#sharing-a-store). `*` is a wildcard.", ""},
 			{"function", "The function that owns the database, if it is another one.", ""},
 			{"id", "Wrangler's `database_id`. Only one function may own a database with this ID.", ""},

@@ -93,6 +93,36 @@ func ClassOf(m *perigee.Manifest, namespace string) (string, bool) {
 	return "", false
 }
 
+// TenantsIn returns the declaration whose tenants' databases are stored in a namespace, if the manifest has one.
+func TenantsIn(m *perigee.Manifest, namespace string) (perigee.Database, bool) {
+	stored, isTenants := perigee.TenantsOfNamespace(namespace)
+	d, _ := FindStored(m.SQL, stored)
+	return d, isTenants && d.Many
+}
+
+// HistoryOf returns the history keys of the class or the tenants' databases in a namespace, and whether the manifest declares it.
+func HistoryOf(m *perigee.Manifest, namespace string) (age perigee.Duration, size perigee.Bytes, declared bool) {
+	if d, ok := TenantsIn(m, namespace); ok {
+		return d.History, d.HistorySize, true
+	}
+	class, declared := ClassOf(m, namespace)
+	return m.Objects[class].History, m.Objects[class].OwnHistorySize(), declared
+}
+
+// CheckKeepsTenants returns an error if a revision changes the key many of a database that an earlier one has.
+func CheckKeepsTenants(earlier, next *perigee.Manifest) error {
+	for _, name := range slices.Sorted(maps.Keys(next.SQL)) {
+		is := next.SQL[name]
+		was, existed := FindStored(earlier.SQL, StoredName(next.SQL, name))
+		isOwn := was.Function == "" && is.Function == ""
+		if existed && isOwn && was.Many != is.Many {
+			return fmt.Errorf("the database %s has been deployed with many = %t, and changing that would hide its data: "+
+				"declare a database with another name, and copy the data with `perigee sql export` and `perigee sql import`", name, was.Many)
+		}
+	}
+	return nil
+}
+
 // DeletedNamespaces returns the sorted namespaces whose objects may be removed. A namespace that a manifest merely lacks
 // is not among them.
 func DeletedNamespaces(m *perigee.Manifest) (deleted []string) {
@@ -118,7 +148,7 @@ func CheckKeepsObjects(live, next *perigee.Manifest) error {
 				"To delete them, deploy with a migration that lists the class in deleted_classes, or with that namespace and deleted = true", class, namespace)
 		}
 	}
-	return checkWorkflowJurisdictions(live, next)
+	return cmp.Or(checkWorkflowJurisdictions(live, next), CheckKeepsTenants(live, next))
 }
 
 // checkWorkflowJurisdictions rejects a change that would hide instances, because the jurisdiction is part of their objects' IDs.

@@ -21,7 +21,7 @@ import (
 
 func (api *Objects) cellsOf(o objectRequest) []group.Cell {
 	cells := group.Cells(api.View(), o.function)
-	if len(cells) == 0 && o.live.HasObjects() { // a call explains why the function has no state
+	if len(cells) == 0 && o.live.UsesCells() { // a call explains why the function has no state
 		return []group.Cell{{Key: group.Main(o.function)}}
 	}
 	return cells
@@ -90,7 +90,7 @@ func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
 	}
 	cells, omitted, err := askCells(api.cellsOf(o), func(key group.Key) (c contents, err error) {
 		c.stored, err = api.Store.NamespacesIn(o.Context(), key)
-		if err == nil && o.live.HasObjects() {
+		if err == nil && o.live.UsesCells() {
 			c.active, err = api.Activity.call(o.Context(), key, countActiveObjects, nil)
 		}
 		return c, err

@@ -88,6 +88,15 @@ func (d *Deployer) checkProject(ctx context.Context, p *proposal) error {
 		}
 	}
 
+	// A database that was removed keeps its data for a while, so the key many must also match that of earlier revisions.
+	if live := p.view.Desired.Functions[m.Name]; live != nil {
+		for _, rev := range append([]*perigee.Revision{live.Live}, live.Kept...) {
+			if err := manifest.CheckKeepsTenants(&rev.Manifest, m); err != nil {
+				return err
+			}
+		}
+	}
+
 	// A server must stay one until its manifest chooses otherwise. `perigee dev` follows the program instead.
 	if err := checkKeepsServer(p.view.Desired.Functions[m.Name], m); err != nil && !d.cfg.Disposable {
 		return err

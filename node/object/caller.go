@@ -9,7 +9,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/internal/reqctx/tracing"
-	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/placement/clientregion"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -145,10 +144,5 @@ func (t trip) end(v *perigee.View, cell group.Key, f mailbox.Frame) {
 	if t.call == (roundtrip.ObjectCall{}) {
 		return
 	}
-	isSocket := f.Kind == mailbox.FrameUpgrade
-	if t.withPrimary && cell.Cell == 0 {
-		t.call.End(placement.OwnObjects, isSocket)
-	} else if region := locality.RegionOf(v, cell); region != "" {
-		t.call.End(placement.ObjectsPrefix+string(region), isSocket)
-	}
+	t.call.End(locality.Destination(v, cell, t.withPrimary), f.Kind == mailbox.FrameUpgrade)
 }

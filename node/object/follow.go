@@ -29,6 +29,9 @@ func (f follower) newLocality() *locality.Service {
 	})
 }
 
+// Locality returns the service that places this node's objects, for other data that is stored as objects are.
+func (s *Service) Locality() *locality.Service { return s.locality }
+
 // FollowUsers moves the objects on this node towards their users until ctx is canceled.
 func (s *Service) FollowUsers(ctx context.Context) error { return s.locality.Run(ctx) }
 

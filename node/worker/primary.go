@@ -18,10 +18,23 @@ func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan place
 	if m.RunsAtPrimary() && !onlyVotes && r.cfg.Groups.MayBecomePrimary(view, fn.Name) {
 		return perigee.Warm
 	}
+	if m.HasTenants() && r.cfg.Groups.MayBecomePrimary(view, fn.Name) && r.mayRun(view, fn) { // requests follow their tenants' databases
+		return perigee.Warm
+	}
 	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, fn.Live) {
 		return perigee.Warm
 	}
 	return Wanted(plan, r.cfg.Self().ID)
+}
+
+// mayRun reports whether this node is allowed and able to run a function.
+func (r *Replicator) mayRun(view *perigee.View, fn *perigee.Function) bool {
+	self := view.Observed.Nodes[r.cfg.Self().ID]
+	if self == nil {
+		return false
+	}
+	_, able := placement.CanRun(&fn.Live.Manifest, self)
+	return able && r.placementAllows(view, fn.Live)
 }
 
 // countSingleRequest lets the primary of a single instance follow a request. ctx has the request's session.

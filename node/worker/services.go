@@ -34,7 +34,7 @@ var guestServices = []guestService{
 		return bs.cfg.State.TransportFor(&rev.Manifest, t.outbound)
 	}},
 	{sqldb.HostSuffix, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		t := bs.cfg.SQL.Transport(&rev.Manifest)
+		t := bs.cfg.SQL.Transport(rev)
 		t.Trace, t.Locked = countSQL(rev.Manifest.Name), noteWriteLock(rev.Manifest.Name) // the destination depends on the statements
 		return t
 	}},

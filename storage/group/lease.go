@@ -45,7 +45,8 @@ func (s *Service) hasTwin() bool {
 
 // awaitLeases precedes each attempt to send a call out of this process. Calls to Durable Objects have waited in the guest's mailbox.
 func (c *Call) awaitLeases() error {
-	if c.ReadOnly || c.Kind.InCells {
+	isForObjects := c.Kind.InCells && !c.Kind.CarriesProofs
+	if c.ReadOnly || isForObjects {
 		return nil
 	}
 	if _, err := replica.FenceWrite(c.Request.Context(), nil); err != nil {

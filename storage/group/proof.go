@@ -139,6 +139,19 @@ func (s *Service) BeginProof(ctx context.Context, function string, needed bool) 
 	return u
 }
 
+// BeginCellProof is BeginProof for any cell. Only cell 0 takes votes.
+func (s *Service) BeginCellProof(ctx context.Context, key Key, needed bool) ProofUse {
+	if key.Cell == 0 {
+		return s.BeginProof(ctx, key.Function, needed)
+	}
+
+	u := s.BeginProof(ctx, key.String(), false)
+	if needed {
+		u.Proof.Leases = SessionOf(ctx, key.Function).leasesOf(ctx)
+	}
+	return u
+}
+
 // End must be called before the guest learns anything from the call. c is zero unless a primary has answered.
 func (u ProofUse) End(c replica.Confirmation) {
 	if u.proofs != nil {

@@ -36,7 +36,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 		path := "/state/has-objects/" + next.Name + "?jurisdiction=" + j.String()
 		answer, err := s.groups.Fetch(ctx, next.Name, path, nil, func() ([]byte, error) { return s.hasObjectsIn(ctx, next.Name, j) })
 		switch {
-		case err != nil && (len(next.Live.Manifest.Objects) > 0 || hadObjects(live)): // other functions can be deployed during an outage
+		case err != nil && (declaresObjects(next.Live) || hadObjects(live)): // other functions can be deployed during an outage
 			return fmt.Errorf("the placement is not within %s, so check that no Durable Object has the jurisdiction %q: %w", j.Group(), j, err)
 		case string(answer) == "true":
 			return fmt.Errorf("a Durable Object at the primary of %s has the jurisdiction %q: keep placement.residency within %s until you have deleted all such objects with `perigee objects rm`, or deploy under another name", next.Name, j, j.Group())
@@ -55,8 +55,11 @@ func mayHaveResidedIn(v *perigee.View, live *perigee.Function, h *perigee.Primar
 }
 
 func hadObjects(fn *perigee.Function) bool {
-	declares := func(r *perigee.Revision) bool { return len(r.Manifest.Objects) > 0 }
-	return fn != nil && (declares(fn.Live) || slices.ContainsFunc(fn.Kept, declares))
+	return fn != nil && (declaresObjects(fn.Live) || slices.ContainsFunc(fn.Kept, declaresObjects))
+}
+
+func declaresObjects(r *perigee.Revision) bool {
+	return len(r.Manifest.Objects) > 0 || r.Manifest.HasTenants()
 }
 
 func (s *Service) serveHasObjects(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -3,10 +3,10 @@ package objectdb
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -33,10 +33,19 @@ func (d declarations) limitChanges(stored []*store.Namespace) (ops []store.Op) {
 		have[n.Name] = n.History
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(d.live.Objects)) {
-		class := d.live.Objects[name]
-		want := store.Limits{Age: time.Duration(class.History), Size: int64(class.OwnHistorySize())}
-		if namespace, own := manifest.NamespaceOf(d.live, name); own && want != have[namespace] {
+	var namespaces []string
+	for class := range d.live.Objects {
+		namespace, _ := manifest.NamespaceOf(d.live, class)
+		namespaces = append(namespaces, namespace)
+	}
+	for name := range d.live.SQL {
+		namespaces = append(namespaces, perigee.TenantNamespace(manifest.StoredName(d.live.SQL, name)))
+	}
+	slices.Sort(namespaces)
+
+	for _, namespace := range namespaces {
+		age, size, own := manifest.HistoryOf(d.live, namespace)
+		if want := (store.Limits{Age: time.Duration(age), Size: int64(size)}); own && want != have[namespace] {
 			ops = append(ops, store.Op{Kind: store.OpLimitHistory, Bucket: store.ClassStore(namespace), Limits: want})
 		}
 	}
@@ -45,6 +54,10 @@ func (d declarations) limitChanges(stored []*store.Namespace) (ops []store.Op) {
 
 // totalHistory returns the limit on the sum of a namespace's histories, if it has one.
 func (d declarations) totalHistory(n *store.Namespace) (total int64, limited bool) {
+	if _, isTenants := manifest.TenantsIn(d.live, n.Name); isTenants { // each has the limit of an ordinary database
+		return 0, false
+	}
+
 	class, declared := manifest.ClassOf(d.live, n.Name)
 	if size := d.live.Objects[class].HistorySize; size != 0 {
 		return int64(size), true

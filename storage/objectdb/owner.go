@@ -2,6 +2,7 @@ package objectdb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -52,6 +53,28 @@ func (s *Service) AwaitOwns(ctx context.Context, g *replica.Group, ref Ref) (Own
 		return Ownership{}, err
 	}
 	return t.cell.AwaitOwns(ctx, ref.database())
+}
+
+// AwaitEpoch is AwaitOwns for a caller that needs only pagedb.Options.Epoch. Without cells, that takes no I/O.
+func (s *Service) AwaitEpoch(ctx context.Context, g *replica.Group, ref Ref) (uint64, error) {
+	t, err := s.termOf(g)
+	if err != nil {
+		return 0, err
+	}
+	epoch, err := t.epochOf(ref)
+	if !errors.Is(err, ErrMoving) {
+		return epoch, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, locateWait)
+	defer cancel()
+	o, err := t.cell.AwaitOwns(ctx, ref.database())
+	return o.Epoch, err
+}
+
+// DeleteOwned deletes an object that a cell owns, with its history. It is safe to repeat.
+func (s *Service) DeleteOwned(ctx context.Context, g *replica.Group, ref Ref) error {
+	return inspection{Service: s, group: g, ref: ref}.delete(ctx)
 }
 
 // Place brings an object to a cell if it is new, in one round trip to its directory. It returns the cell that has the object

@@ -85,10 +85,10 @@ func (s *Service) runsAlarms(function string, n *store.Namespace) bool {
 	return fn != nil && implements(&fn.Live.Manifest, n.Name)
 }
 
-// implements accepts a nil manifest.
+// implements reports whether a manifest, which may be nil, has a class or tenants' databases in a namespace.
 func implements(m *perigee.Manifest, namespace string) (ok bool) {
 	if m != nil {
-		_, ok = manifest.ClassOf(m, namespace)
+		_, _, ok = manifest.HistoryOf(m, namespace)
 	}
 	return ok
 }
@@ -113,9 +113,10 @@ func (d declarations) inUse(namespace string) bool {
 }
 
 // deleted reports whether the function is gone, or says that a class is. A class that is only absent keeps its objects,
-// because a rollback must not delete them.
+// because a rollback must not delete them. Tenants' databases that are absent expire like other databases, with their catalog.
 func (d declarations) deleted(namespace string) bool {
-	return d.live == nil || slices.Contains(manifest.DeletedNamespaces(d.live), namespace)
+	_, isTenants := perigee.TenantsOfNamespace(namespace)
+	return d.live == nil || isTenants || slices.Contains(manifest.DeletedNamespaces(d.live), namespace)
 }
 
 // changes returns the operations that make the stored namespaces match the declarations.

@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 const (
@@ -36,6 +38,7 @@ type Conn struct {
 	admin   bool
 	maxSize int64
 	undo    pagedb.Undo
+	tenant  *tenantLink            // nil for an ordinary database; otherwise key names the catalog
 	guest   *guestRun              // nil for an operator
 	isolate func() scope.Isolation // set if several events share the connection; see runUnattributed
 
@@ -53,9 +56,14 @@ type Conn struct {
 	history       uint64              // pagedb.Reading.History of the open transaction, if it is known
 }
 
-// Connect opens a connection with the limits for operators, given the stored name of a database. It contacts no other node.
+// Connect opens a connection with the limits for operators, given the stored name of a database, or STORED/TENANT. It contacts
+// no other node. Its calls need no migrations.
 func (s *Service) Connect(function, database string) *Conn {
+	database, name, isTenant := strings.Cut(database, "/")
 	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
+	if isTenant {
+		c.tenant = &tenantLink{target: tenant.Target{Set: tenant.Set(c.key), Name: name}}
+	}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
 		c.maxSize = int64(manifest.ByStoredName(fn.Live.Manifest.SQL)[database].Size)
 	}
@@ -64,18 +72,25 @@ func (s *Service) Connect(function, database string) *Conn {
 
 // Run executes a request. Every failure is in the response's Error.
 func (c *Conn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.Response {
+	resp, _ := c.runForSchema(ctx, request)
+	return resp
+}
+
+// runForSchema is Run, and also returns replyHead.Schema.
+func (c *Conn) runForSchema(ctx context.Context, request *sqlapi.Request) (_ *sqlapi.Response, schema uint64) {
 	var resp sqlapi.Response
 	body, err := json.Marshal(request)
 	if len(body) > maxAdminRequestBytes {
 		err = fmt.Errorf("the request is larger than %d MiB", maxAdminRequestBytes>>20)
 	}
 	if err == nil {
-		err = json.Unmarshal(c.run(ctx, request, request.Traits(), body).body, &resp)
+		r := c.run(ctx, request, request.Traits(), body)
+		schema, err = r.Schema, json.Unmarshal(r.body, &resp)
 	}
 	if err != nil {
-		return &sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "%v", err)}
+		return &sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "%v", err)}, 0
 	}
-	return &resp
+	return &resp, schema
 }
 
 // Close rolls back an open transaction, after the running calls have ended.
@@ -113,7 +128,7 @@ func (c *Conn) release() {
 	if c.token == "" {
 		return
 	}
-	closing := &call{callHead: callHead{Token: c.token, Close: true}, request: &sqlapi.Request{}}
+	closing := &call{callHead: callHead{Token: c.token, Close: true, Tenant: c.tenant.pinned()}, request: &sqlapi.Request{}}
 	c.token, c.inTransaction = "", false
 	go func() {
 		ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), closeTimeout)
@@ -290,6 +305,14 @@ func (c *Conn) emptyReply() *reply {
 
 // send delivers a call and accounts for it. If there is no answer, the reply explains that.
 func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
+	if c.tenant != nil {
+		return c.sendToTenant(ctx, head, request, body)
+	}
+	return c.sendToCell(ctx, head, request, body)
+}
+
+// sendToCell is send once the group is known.
+func (c *Conn) sendToCell(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
 	head.Admin, head.MaxSize, head.Undo = c.admin, c.maxSize, c.undo
 	head.Snapshots, head.Patient, head.Watched = true, true, true
 	head.Gated = c.guest != nil && c.guest.scope.Gated && !c.admin

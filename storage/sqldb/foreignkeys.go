@@ -14,6 +14,9 @@ import (
 // The write lock is held meanwhile, so it scans only the tables that the migrations may have affected.
 func (m *migrator) checkForeignKeys(migrations []sqlapi.Migration) error {
 	before := m.service.newMigrator(m.ctx, m.conn.key.Function, m.conn.key.Database, m.table) // it reads the committed version, which the lock keeps unchanged
+	if m.conn.tenant != nil {
+		before.conn.tenant = &tenantLink{target: m.conn.tenant.target}
+	}
 	defer before.conn.Close()
 	changed, err := before.changedBy(migrations)
 	if err != nil {

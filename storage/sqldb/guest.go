@@ -29,6 +29,7 @@ type Transport struct {
 	service  *Service
 	manifest *perigee.Manifest
 	streams  *hrana.Server
+	tenants  map[string]*Tenants // by the name in the manifest
 
 	// Trace is called before a call that needs the primary of a function, and its result afterwards. It is optional.
 	Trace func(ctx context.Context, function string) (done func())
@@ -37,8 +38,13 @@ type Transport struct {
 }
 
 // Transport returns the Transport of a revision.
-func (s *Service) Transport(m *perigee.Manifest) *Transport {
-	t := &Transport{service: s, manifest: m}
+func (s *Service) Transport(rev *perigee.Revision) *Transport {
+	t := &Transport{service: s, manifest: &rev.Manifest, tenants: map[string]*Tenants{}}
+	for name, d := range rev.Manifest.SQL {
+		if d.Many {
+			t.tenants[name] = s.Tenants(rev, name)
+		}
+	}
 	t.streams = &hrana.Server{Open: t.openStream, MaxStreams: maxGuestConnections}
 	return t
 }
@@ -62,7 +68,12 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if isHrana(r) {
 		return t.serveHrana(r), nil
 	}
-	answer := t.serve(r)
+
+	serve := t.serve
+	if r.URL.Path == catalogPath || strings.HasPrefix(r.URL.Path, catalogPath+"/") {
+		serve = t.serveCatalog
+	}
+	answer := serve(r)
 	return group.Respond(r, answer.status, http.Header{"Content-Type": {"application/json"}}, answer.body), nil
 }
 
@@ -70,25 +81,27 @@ type listedDatabase struct {
 	Name    string `json:"name"`
 	File    string `json:"file,omitempty"`
 	Binding string `json:"binding,omitempty"`
+	Many    bool   `json:"many,omitempty"`
 }
 
 func (t *Transport) list() []listedDatabase {
 	list := []listedDatabase{}
 	for _, name := range slices.Sorted(maps.Keys(t.manifest.SQL)) {
-		list = append(list, listedDatabase{name, t.manifest.SQL[name].File, t.manifest.SQL[name].Binding})
+		d := t.manifest.SQL[name]
+		list = append(list, listedDatabase{name, d.File, d.Binding, d.Many})
 	}
 	return list
 }
 
 // serve answers a guest's POST /run, which runs statements on one of its connections or closes that connection.
 func (t *Transport) serve(r *http.Request) *reply {
-	s, ctx, began := t.service, r.Context(), time.Now()
+	ctx, began := r.Context(), time.Now()
 	if r.Method != http.MethodPost || r.URL.Path != "/run" || r.Body == nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "send statements with POST /run"))
 	}
 
 	name := databaseName(r)
-	owner, e := resolveOwner(s.cfg.View(), t.manifest, name, s.cfg.Self)
+	owner, e := t.resolve(name)
 	if e != nil {
 		return failure(e)
 	}
@@ -127,12 +140,19 @@ func (t *Transport) serve(r *http.Request) *reply {
 	}
 
 	traits := request.Traits()
-	request.Request.Replica = t.mayReadLocally(ctx, name, &request, traits)
+	if owner.tenants == nil {
+		request.Request.Replica = t.mayReadLocally(ctx, name, &request, traits)
+	} else if r.URL.RawQuery != "" {
+		request.Jurisdiction = r.URL.Query().Get("jurisdiction")
+	}
 	return t.runObserved(ctx, conn.Conn, &request.Request, traits, body, began)
 }
 
+// databaseName returns NAME or TENANT.NAME. It keeps the case of a tenant, so that two names never share a database.
 func databaseName(r *http.Request) string {
-	return strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix)
+	host := r.URL.Host
+	nameAt := strings.LastIndexByte(host[:max(0, len(host)-len(HostSuffix))], '.') + 1
+	return host[:nameAt] + strings.TrimSuffix(strings.ToLower(host[nameAt:]), HostSuffix)
 }
 
 func errRequestTooLarge() *sqlapi.Error {
@@ -145,7 +165,7 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
 	needsPrimary := !request.Replica || traits.Writes || owner.Function != t.manifest.Name
-	if t.Trace != nil && needsPrimary {
+	if t.Trace != nil && needsPrimary && conn.tenant == nil { // sendToTenant counts its own calls
 		defer t.Trace(ctx, owner.Function)()
 	}
 
@@ -156,7 +176,7 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 
 	holdsWriteLock := answer.Transaction && !answer.Snapshot
 	conn.guest.noteWriteLock(conn, holdsWriteLock)
-	if t.Locked != nil && holdsWriteLock {
+	if t.Locked != nil && holdsWriteLock && conn.tenant == nil {
 		t.Locked(ctx, owner.Function)
 	}
 

@@ -35,13 +35,14 @@ type guestRun struct {
 
 type connectionKey struct {
 	sqlrun.Key
-	name [sha256.Size]byte // a digest, because a name may be long
+	tenant string
+	name   [sha256.Size]byte // a digest, because a name may be long
 }
 
 // guestConn is a connection of a guestRun, whose mutex guards the added fields.
 type guestConn struct {
 	*Conn
-	place *list.Element // in recency; nil for the unnamed connection, which is never forgotten
+	place *list.Element // in recency; nil for the unnamed connection of an ordinary database, which is never forgotten
 	calls int
 }
 
@@ -64,7 +65,7 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	key := connectionKey{owner.Key, sha256.Sum256([]byte(name))}
+	key := connectionKey{owner.Key, owner.tenant, sha256.Sum256([]byte(name))}
 	c := g.connections[key]
 	if c == nil {
 		if g.closed || !g.makeRoomLocked() {
@@ -73,7 +74,8 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		c = &guestConn{Conn: t.newConn(ctx, owner, g)}
 		if name == "" {
 			c.isolate = sc.Isolate
-		} else {
+		}
+		if name != "" || owner.tenant != "" {
 			c.place = g.recency.PushBack(key)
 		}
 		g.connections[key] = c
@@ -89,6 +91,7 @@ func (t *Transport) newConn(ctx context.Context, owner target, g *guestRun) *Con
 		service: t.service,
 		key:     owner.Key,
 		maxSize: owner.maxSize,
+		tenant:  owner.link(),
 		guest:   g,
 		admin:   ctx.Value(commandKey{}) != nil && perigee.DepthFrom(ctx) == 0 && owner.Function == t.manifest.Name,
 	}
@@ -152,7 +155,12 @@ func (g *guestRun) prepare(ctx context.Context, groups *group.Service, key sqlru
 	if g == nil {
 		return func(*replyHead) {}
 	}
-	began, proof := time.Now(), groups.BeginProof(ctx, key.Function, !head.MayCommit)
+	cell := group.Main(key.Function)
+	if head.Tenant != nil {
+		cell.Cell = head.Tenant.Cell
+	}
+
+	began, proof := time.Now(), groups.BeginCellProof(ctx, cell, !head.MayCommit)
 	head.Fuel, head.Proof = g.scope.FuelLeft(), proof.Proof
 	return func(r *replyHead) {
 		if r == nil {

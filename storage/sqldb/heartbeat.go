@@ -55,7 +55,7 @@ func (c *Conn) keepAlive(token string) {
 func (c *Conn) sendHeartbeat(h *heartbeats) {
 	ctx, cancel := context.WithTimeout(h.ctx, pagedb.SilenceTimeout)
 	defer cancel()
-	beat := &call{callHead: callHead{Heartbeat: h.token}, request: &sqlapi.Request{}}
+	beat := &call{callHead: callHead{Heartbeat: h.token, Tenant: c.tenant.pinned()}, request: &sqlapi.Request{}}
 	_, _ = c.exchange(ctx, beat, []byte("{}")) // if the session is lost, the next statement reports that
 }
 

@@ -40,7 +40,7 @@ func (t *Transport) openStream(name string) hrana.Conn {
 // Run implements hrana.Conn.
 func (c *streamConn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.Response {
 	t, began := c.transport, time.Now()
-	owner, e := resolveOwner(t.service.cfg.View(), t.manifest, c.name, t.service.cfg.Self) // the owner may withdraw its consent
+	owner, e := t.resolve(c.name) // the owner may withdraw its consent
 	if e != nil || (c.conn != nil && c.conn.key != owner.Key) {
 		c.Close()
 	}

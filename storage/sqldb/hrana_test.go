@@ -24,7 +24,7 @@ type libsqlClient struct {
 }
 
 func (w *world) libsql(m *perigee.Manifest, on perigee.NodeID) *libsqlClient {
-	c := &libsqlClient{t: w.t, ctx: w.t.Context(), transport: w.nodes[on].Transport(m)}
+	c := &libsqlClient{t: w.t, ctx: w.t.Context(), transport: w.nodes[on].Transport(&perigee.Revision{Manifest: *m})}
 	c.transport.Trace = func(context.Context, string) func() { return func() { c.calls++ } }
 	w.t.Cleanup(c.transport.streams.Close)
 	return c

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // AppliedMigrations lists the migrations that a table records. table may be "" for the default.
@@ -38,26 +40,65 @@ func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, ta
 	return m.migrate(all)
 }
 
-// MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
-func (s *Service) MigrateRevision(ctx context.Context, declared *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := s.newMigrator(ctx, declared.Name, manifest.StoredName(declared.SQL, database), declared.SQL[database].MigrationsTable)
-	defer m.conn.Close()
-	m.conn.maxSize = int64(declared.SQL[database].Size)
-	return m.migrate(all)
+// MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies. dir has the migrations of the
+// database [sql.NAME]. If that has tenants, it only checks that the migrations succeed on an empty database.
+func (s *Service) MigrateRevision(ctx context.Context, declared *perigee.Manifest, name string, dir fs.FS) (sqlapi.MigrationReport, error) {
+	all, err := readMigrations(dir)
+	if err != nil {
+		return sqlapi.MigrationReport{}, err
+	}
+
+	return all.apply(name, func() *migrator {
+		d := declared.SQL[name]
+		m := s.newMigrator(ctx, declared.Name, manifest.StoredName(declared.SQL, name), d.MigrationsTable)
+		m.conn.maxSize = int64(d.Size)
+		if d.Many { // the catalog stands in for an empty database
+			m.conn.maxSize, m.rollsBack = 0, true
+		}
+		return m
+	})
 }
 
-// ErrHasTables means that MigrateFromSchema has changed nothing, because the database is in use.
-var ErrHasTables = errors.New("the database already has tables")
+// bundledMigrations has the migrations of one database in a bundle.
+type bundledMigrations struct {
+	files  []sqlapi.Migration
+	schema []byte // see sqlapi.BundledSchema; nil if there is none
+}
 
-// MigrateFromSchema is MigrateRevision for migrations that build on a schema. It loads the schema only into a database
-// without tables, because such files often begin with DROP TABLE.
-func (s *Service) MigrateFromSchema(ctx context.Context, declared *perigee.Manifest, database string, schema sqlapi.Migration, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := s.newMigrator(ctx, declared.Name, manifest.StoredName(declared.SQL, database), declared.SQL[database].MigrationsTable)
+func readMigrations(dir fs.FS) (b bundledMigrations, err error) {
+	b.files, err = sqlapi.ReadMigrations(dir, sqlapi.AllFiles)
+	if errors.Is(err, fs.ErrNotExist) {
+		return b, nil
+	}
+	b.schema, _ = fs.ReadFile(dir, sqlapi.BundledSchema) // it is optional
+	return b, err
+}
+
+// errHasTables means that the schema was not loaded, because the database is in use. Such files often begin with DROP TABLE.
+var errHasTables = errors.New("the database already has tables")
+
+// apply migrates the database [sql.NAME] with the migrators that open returns. It adds the project's schema only if the migrations
+// fail without it, because in most projects that file describes their result.
+func (b bundledMigrations) apply(name string, open func() *migrator) (sqlapi.MigrationReport, error) {
+	m := open()
+	report, failure := m.migrate(b.files)
+	m.conn.Close()
+	if failure == nil || b.schema == nil || !strings.Contains(failure.Error(), "no such table") {
+		return report, failure
+	}
+
+	m = open()
 	defer m.conn.Close()
-
-	m.conn.maxSize = int64(declared.SQL[database].Size)
 	m.needsEmptyDatabase = true
-	return m.migrate(append([]sqlapi.Migration{schema}, all...))
+	report, err := m.migrate(append([]sqlapi.Migration{{Name: sqlapi.SchemaFile, SQL: string(b.schema)}}, b.files...))
+	switch {
+	case errors.Is(err, errHasTables):
+		return report, failure
+	case err != nil:
+		return report, fmt.Errorf("%v; with %s loaded first: %w: if that file already has the changes of some migrations, "+
+			`copy it as 0_schema.sql into a new directory with only the others, and set migrations = "DIRECTORY" under [sql.%s] in perigee.toml`, failure, sqlapi.SchemaFile, err, name)
+	}
+	return report, nil
 }
 
 type migrator struct {
@@ -67,6 +108,10 @@ type migrator struct {
 	table   string
 
 	needsEmptyDatabase bool
+	creates            bool // the table is created even if no migration is pending, so that the database has a page
+	rollsBack          bool // the migrations are only tried, in a catalog
+
+	schema uint64 // the pagedb.File.Schema that the latest query has seen
 }
 
 func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
@@ -77,8 +122,10 @@ func (s *Service) newMigrator(ctx context.Context, function, database, table str
 }
 
 func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
-	if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
-		return report, err
+	if !m.creates && !m.rollsBack {
+		if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
+			return report, err
+		}
 	}
 
 	// The report needs this response's bookmark and size. The primary confirms them only if BEGIN is not alone.
@@ -87,13 +134,11 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		return report, start.Error
 	}
 	pending, err := m.pending(all) // another deploy may have come first
-	if err != nil || len(pending) == 0 {
-		return report, err
+	if err == nil && (m.needsEmptyDatabase || m.rollsBack) {
+		err = m.checkEmpty()
 	}
-	if m.needsEmptyDatabase {
-		if tables, err := m.query("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"); err != nil || len(tables) > 0 {
-			return report, cmp.Or(err, ErrHasTables)
-		}
+	if err != nil || (len(pending) == 0 && !m.creates) {
+		return report, err
 	}
 
 	// The table is that of Wrangler.
@@ -118,6 +163,10 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	if err := m.checkForeignKeys(pending); err != nil {
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
+	if m.rollsBack {
+		_, err := m.query("ROLLBACK")
+		return report, err
+	}
 	if _, err := m.query("COMMIT"); err != nil {
 		// The primary refuses a commit that could not be undone. Only the text identifies that error on another node.
 		if strings.Contains(err.Error(), pagedb.NoUndoText) {
@@ -135,26 +184,42 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	return report, nil
 }
 
+func (m *migrator) checkEmpty() error {
+	tables, err := m.query("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND tbl_name != ? LIMIT 1", tenant.CatalogTable)
+	switch {
+	case err != nil || len(tables) == 0:
+		return err
+	case m.rollsBack:
+		return errors.New("it has tables from a revision without many = true, which that key would hide: choose another name, or delete that database with `perigee sql rm`")
+	}
+	return errHasTables
+}
+
 func (m *migrator) query(sql string, params ...string) ([][]any, error) {
 	s := sqlapi.Statement{SQL: sql}
 	for _, text := range params {
 		s.Params = append(s.Params, json.RawMessage(sqlapi.AppendText(nil, []byte(text))))
 	}
-	resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{s}})
+	resp, schema := m.conn.runForSchema(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{s}})
 	if resp.Error != nil {
 		return nil, resp.Error
 	}
+	m.schema = schema
 	return resp.Results[0].Values()
 }
 
 func (m *migrator) applied() (list []sqlapi.AppliedMigration, err error) {
-	rows, err := m.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE", m.table)
-	if err != nil || len(rows) == 0 {
+	rows, err := m.query("SELECT m.name, m.applied_at FROM " + sqlapi.QuoteName(m.table) + " AS m ORDER BY m.rowid")
+	e, failed := errors.AsType[*sqlapi.Error](err)
+	switch {
+	case failed && e.Reason != "":
 		return nil, err
-	}
-	if rows, err = m.query("SELECT m.name, m.applied_at FROM " + sqlapi.QuoteName(m.table) + " AS m ORDER BY m.rowid"); err != nil {
+	case failed && strings.HasPrefix(e.Message, "no such table"):
+		return nil, nil
+	case err != nil:
 		return nil, fmt.Errorf("read the migrations table %s: %w", m.table, err)
 	}
+
 	for _, row := range rows {
 		list = append(list, sqlapi.AppliedMigration{Name: fmt.Sprint(row[0]), AppliedAt: fmt.Sprint(row[1])})
 	}

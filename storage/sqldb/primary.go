@@ -82,7 +82,7 @@ func (s *session) allowHandover() {
 func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Call) (*http.Response, error) {
 	c, r, key := callOf(gc), gc.Request, sqlrun.Key{Function: gc.Function, Database: gc.Name}
 	if !c.forwarded {
-		answer, err := s.runOnPrimary(r.Context(), g, key, c)
+		answer, err := s.runOnLeader(r.Context(), g, key, c)
 		gc.Confirmed(c.confirmation)
 		return respond(gc, answer, err)
 	}
@@ -118,11 +118,11 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	return resp, nil
 }
 
-// runForwarded is runOnPrimary for a goroutine of its own. A panic becomes a reply, because an error would promise that the
+// runForwarded is runOnLeader for a goroutine of its own. A panic becomes a reply, because an error would promise that the
 // call had no effect.
 func (s *Service) runForwarded(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (answer *reply, err error) {
 	err = panics.Catch(func() (err error) {
-		answer, err = s.runOnPrimary(ctx, g, key, c)
+		answer, err = s.runOnLeader(ctx, g, key, c)
 		return err
 	})
 	if errors.Is(err, panics.ErrInternal) {
@@ -172,7 +172,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case ses == nil && c.Resume:
 		return s.transactionLost(c), nil
 	case ses == nil:
-		if ses, err = s.openSession(g, key, c); err != nil {
+		if ses, err = s.openSession(ctx, g, key, c); err != nil {
 			return nil, err
 		}
 	default:
@@ -183,6 +183,10 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	ses.file.SetReceipt(c.Receipt)
 	options := fileOptions(c)
 	options.Term = term
+	if c.Tenant != nil {
+		options.Epoch, options.Schema = ses.file.Epoch(), c.Schema
+		options.Name, options.MustExist = c.Tenant.Creates, c.Tenant.Creates == ""
+	}
 	ses.file.SetOptions(options)
 
 	return s.runInSession(ctx, g, ses, c)
@@ -196,8 +200,15 @@ func (s *session) isResumedBy(c *call, g *replica.Group) bool {
 	return s.file.Group() == g && !s.file.TimedOut()
 }
 
-func (s *Service) openSession(g *replica.Group, key sqlrun.Key, c *call) (*session, error) {
-	file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
+func (s *Service) openSession(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (_ *session, err error) {
+	options := fileOptions(c)
+	if c.Tenant != nil {
+		if options.Epoch, err = s.tenants.Admit(ctx, g, c.Tenant); err != nil {
+			return nil, err
+		}
+	}
+
+	file := s.cfg.Files.Open(g, key.Database, options)
 	ses := &session{Session: s.pool.NewSession(key, file), key: key, file: file}
 	if c.Write && c.request.Traits().Defers {
 		if err := ses.delayHandover(); err != nil {
@@ -243,7 +254,7 @@ func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *sessi
 			e = errUnknownOutcome(err)
 		case wasOpen && e.Reason == sqlapi.Unavailable:
 			e = sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)
-		case !c.Resume && needsOtherPrimary(err):
+		case !c.Resume && needsOtherPrimary(err), errors.Is(err, pagedb.ErrOtherSchema):
 			return nil, err
 		case e.Reason == sqlapi.UnknownOutcome: // that of another client's write, which this call has seen
 			e.Reason = sqlapi.Unavailable
@@ -258,7 +269,7 @@ func (s *Service) runInSession(ctx context.Context, g *replica.Group, ses *sessi
 
 	bookmark := ""
 	if err == nil {
-		bookmark = ses.file.Bookmark().String()
+		bookmark, head.Schema = ses.file.Bookmark().String(), ses.file.Schema()
 	}
 
 	s.holdOrClose(ctx, c, ses, &head)

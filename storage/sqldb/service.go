@@ -10,12 +10,16 @@
 //
 // If a guest's Scope is Gated, its output waits for replication instead of its statements; see unconfirmed.go.
 //
+// The database of a tenant is served in the same way by the leader of its cell; see tenants.go and package tenant.
+//
 // Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
 // the JSON of package sqlapi. The service's goroutines end with the calls or the transactions that start them.
 package sqldb
 
 import (
+	"context"
 	"io"
+	"io/fs"
 	"net/http"
 	"sync"
 	"time"
@@ -23,8 +27,11 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
+	"github.com/perigee-edge/perigee/storage/objectdb/locality"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // Config holds the dependencies of a Service.
@@ -34,6 +41,12 @@ type Config struct {
 	Groups *group.Service
 	Files  *pagedb.Set
 	Pool   sqlrun.Config
+
+	// Only the databases of tenants need these.
+	Objects  *objectdb.Service
+	Locality *locality.Service
+	// Migrations returns the migrations in a revision's bundle, as DATABASE/FILE.
+	Migrations func(context.Context, *perigee.Revision) (fs.FS, error)
 
 	// Observe is called after each call of a guest, with sqlapi.Error.Reason, "error" for any other error, or "ok". It is
 	// optional.
@@ -45,6 +58,8 @@ type Service struct {
 	cfg  Config
 	kind *group.Kind
 	pool *sqlrun.Pool
+
+	tenants *tenant.Service
 
 	mu      sync.Mutex          // guards the maps
 	held    map[string]*session // by token; a session is absent while a call uses it
@@ -62,8 +77,16 @@ func New(c Config) *Service {
 		ServeStale:    s.serveReplica,
 		Expire:        s.expire,
 		CarriesProofs: true,
+		InCells:       true,
 	}
 	c.Groups.Register(s.kind)
+	s.tenants = tenant.New(tenant.Config{
+		View:     c.View,
+		Groups:   c.Groups,
+		Objects:  c.Objects,
+		Locality: c.Locality,
+		Query:    s.queryCatalog,
+	})
 	return s
 }
 
@@ -100,6 +123,10 @@ func (s *Service) receive(function, name string, r *http.Request) (*group.Call, 
 	c, err := decodeCall(body)
 	if err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "%v", err)
+	}
+
+	if c.Tenant == nil && group.CellOf(r) != 0 {
+		return nil, group.Errorf(http.StatusBadRequest, "the call to a further cell names no tenant")
 	}
 
 	lease := buffers.From(r.Context())

@@ -137,11 +137,11 @@ func TestDeposedPrimaryConfirmsNoRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn := w.nodes["fra"].Connect("shop", "main")
-	if err := conn.verify(reading); err != nil {
+	if err := conn.verify(reading, nil); err != nil {
 		t.Errorf("a version that is still the latest: %v", err)
 	}
 	w.request("ams").expect("INSERT INTO t VALUES (1)", "[]")
-	if err := conn.verify(reading); err != pagedb.ErrReadingLost {
+	if err := conn.verify(reading, nil); err != pagedb.ErrReadingLost {
 		t.Errorf("a version that may have been outdated: %v", err)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // A write transaction builds on commits that are not replicated yet, at a node that may no longer lead. Waiting for that under
@@ -79,7 +80,8 @@ func (g *outputGate) awaitOthers(ctx context.Context, history uint64) error {
 
 func (g *outputGate) add(c *Conn, r pagedb.Reading) *unconfirmedReading {
 	u := &unconfirmedReading{Reading: r, conn: c, done: make(chan struct{})}
-	u.start = sync.OnceFunc(func() { go func() { g.decide(u, c.verify(r)) }() })
+	at := c.tenant.pinned()
+	u.start = sync.OnceFunc(func() { go func() { g.decide(u, c.verify(r, at)) }() })
 	u.timer = time.AfterFunc(verifyAfter, u.start)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -156,13 +158,13 @@ func (c *Conn) awaitOtherReadings(ctx context.Context, traits sqlapi.Traits) *re
 }
 
 // verify asks the primary to confirm a reading. It does not need the turn.
-func (c *Conn) verify(reading pagedb.Reading) error {
+func (c *Conn) verify(reading pagedb.Reading, at *tenant.Address) error {
 	ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), guestTimeout)
 	defer cancel()
 	var err error
 	for range maxRefusals {
 		var r *reply
-		r, err = c.exchange(ctx, &call{callHead: callHead{Verify: &reading}, request: &sqlapi.Request{}}, []byte("{}"))
+		r, err = c.exchange(ctx, &call{callHead: callHead{Verify: &reading, Tenant: at}, request: &sqlapi.Request{}}, []byte("{}"))
 		switch {
 		case err != nil:
 			return err

@@ -12,11 +12,13 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -52,6 +54,11 @@ type callHead struct {
 	// Proof spares reads a Barrier.
 	replica.Proof
 
+	Tenant  *tenant.Address `json:"tenant,omitempty"`  // nil for an ordinary database
+	Schema  uint64          `json:"schema,omitempty"`  // see pagedb.Options.Schema
+	Counted bool            `json:"counted,omitempty"` // the tenant's database follows such calls
+	Origin  perigee.Region  `json:"origin,omitempty"`  // with Counted; see locality.Service.Origin
+
 	Gated bool `json:"gated,omitempty"` // the caller accepts an Unconfirmed reply; see unconfirmed.go
 
 	// Every call sets these markers, because a primary of release 0.10 reads them. This release does not.
@@ -75,6 +82,11 @@ type replyHead struct {
 	Replica     bool         `json:"replica,omitempty"`
 	Failed      bool         `json:"failed,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
+
+	// These are for the database of a tenant.
+	Redirect    *tenant.Redirect `json:"redirect,omitempty"`     // nothing happened, because the cell does not have it
+	OtherSchema bool             `json:"other_schema,omitempty"` // nothing happened, because callHead.Schema is outdated
+	Schema      uint64           `json:"schema,omitempty"`       // see pagedb.File.Schema
 
 	Fuel     int64         `json:"fuel,omitempty"`
 	Computed time.Duration `json:"computed,omitempty"`
@@ -136,8 +148,14 @@ func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, bod
 		GetBody:       func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
 	}
 
-	isPlainRead := !c.Write && !c.Resume
+	var cell uint16
+	if c.Tenant != nil {
+		cell = c.Tenant.Cell
+	}
+
+	isPlainRead := !c.Write && !c.Resume && c.Tenant == nil
 	return &group.Call{
+		Cell:            cell,
 		Kind:            s.kind,
 		Function:        key.Function,
 		Name:            key.Database,
@@ -156,8 +174,9 @@ func (c *callHead) leavesNoEffect() bool { return !c.MayCommit && !c.Resume }
 // reply is the answer to a call.
 type reply struct {
 	replyHead
-	status int    // for a guest
-	body   []byte // a sqlapi.Response
+	status int           // for a guest
+	body   []byte        // a sqlapi.Response
+	cause  *sqlapi.Error // of a call that did not reach SQLite
 }
 
 // encode returns the message for another node, and its length. It does not copy the body, which may be large.
@@ -198,12 +217,15 @@ func failure(e *sqlapi.Error) *reply {
 		status = http.StatusForbidden
 	case sqlapi.NotFound:
 		status = http.StatusNotFound
+	case sqlapi.Conflict:
+		status = http.StatusConflict
 	case sqlapi.Limit:
 		status = http.StatusRequestEntityTooLarge
 	}
 	return &reply{
 		replyHead: replyHead{Failed: true, Reason: e.Reason},
 		status:    status,
+		cause:     e,
 		body:      (&sqlapi.Response{Error: e}).AppendJSON(nil),
 	}
 }

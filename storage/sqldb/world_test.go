@@ -147,7 +147,7 @@ func (w *world) requestOf(m *perigee.Manifest, on perigee.NodeID) *request {
 	s := &scope.Scope{}
 	w.t.Cleanup(s.Close)
 	ctx := group.WithSession(scope.With(w.t.Context(), s), m.Name, placement.StateCaller{}, false)
-	return &request{w, s, ctx, w.nodes[on].Transport(m)}
+	return &request{w, s, ctx, w.nodes[on].Transport(&perigee.Revision{Manifest: *m})}
 }
 
 // post returns the response, and the rows of its last result or its error.

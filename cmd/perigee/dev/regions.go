@@ -19,7 +19,7 @@ func (d *session) needsAllRegions() bool {
 	}
 	return slices.ContainsFunc(d.functions, func(f *function) bool {
 		m := f.project.Manifest
-		placesObjects := m.HasObjects() && d.Command == nil // a saved object may have a jurisdiction
+		placesObjects := m.UsesCells() && d.Command == nil // a saved object may have a jurisdiction
 		return placesObjects || !reflect.DeepEqual(m.Placement, bundle.DefaultManifest().Placement)
 	})
 }

@@ -180,10 +180,10 @@ func (t *Trace) BeginObjectCall() ObjectCall {
 	return ObjectCall{t, len(t.steps)}
 }
 
-// End completes the call. socket says that the object has accepted a WebSocket.
+// End completes the call, which does not count if its destination is "". socket says that the object has accepted a WebSocket.
 func (o ObjectCall) End(destination string, socket bool) {
 	t := o.trace
-	if t == nil {
+	if t == nil || destination == "" {
 		return
 	}
 	c := t.Begin(destination)

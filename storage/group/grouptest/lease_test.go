@@ -99,7 +99,7 @@ func (g leaseGuest) run(steps string) (err error) {
 		case "blob":
 			err = g.send(g.blobs.Transport(&g.manifest), argument, "files.blob.internal/k", "")
 		case "sql":
-			err = g.send(g.sql.Transport(&g.manifest), "POST", "main.sql.internal/run", fmt.Sprintf(`{"statements": [{"sql": %q}]}`, argument))
+			err = g.send(g.sql.Transport(&perigee.Revision{Manifest: g.manifest}), "POST", "main.sql.internal/run", fmt.Sprintf(`{"statements": [{"sql": %q}]}`, argument))
 		case "file":
 			err = g.runOnFile(argument)
 		case "input":

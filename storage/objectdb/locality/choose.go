@@ -174,6 +174,10 @@ func (l *layout) startsInDirectory(s site) bool {
 // startsAtPrimary reports whether the objects of a class make so many calls of their own that they are faster at the
 // primary. That is assumed for a function with stores, until a node has measured the class.
 func (l *layout) startsAtPrimary(namespace string) bool {
+	if _, isTenants := perigee.TenantsOfNamespace(namespace); isTenants { // a database makes no calls
+		return false
+	}
+
 	flags := reported(l.view, classKey{l.function, namespace}.String())
 	if flags&perigee.ObjectsMeasured != 0 {
 		return flags&perigee.ObjectsBound != 0

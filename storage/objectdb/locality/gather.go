@@ -69,7 +69,7 @@ func (s *Service) gatherings(v *perigee.View) (list []gathering) {
 // reasonToGather returns "" if the objects stay. A revision's setting applies once its rollout has succeeded.
 func (s *Service) reasonToGather(v *perigee.View, function string) string {
 	fn := v.Desired.Functions[function]
-	if fn == nil || !fn.Live.Manifest.HasObjects() || !group.HasCells(v, function) {
+	if fn == nil || !fn.Live.Manifest.UsesCells() || !group.HasCells(v, function) {
 		return ""
 	}
 	fallback := s.cfg.Groups.Fallback(v, fn)

@@ -192,6 +192,18 @@ func (s *Service) Origin(ctx context.Context, caller, owner string) perigee.Regi
 	return origin
 }
 
+// Destination returns where a route's call to an object in a cell has gone, as in placement.RoundTrips, or "" if that is unknown.
+// withPrimary says that the object moves with the caller's primary, if it is in cell 0.
+func Destination(v *perigee.View, cell group.Key, withPrimary bool) string {
+	if withPrimary && cell.Cell == 0 {
+		return placement.OwnObjects
+	}
+	if region := RegionOf(v, cell); region != "" {
+		return placement.ObjectsPrefix + string(region)
+	}
+	return ""
+}
+
 // CountObjectCall records a call to an object in a cell, if ctx belongs to another object.
 func CountObjectCall(ctx context.Context, cell func() group.Key) {
 	if m, ok := ctx.Value(meterContextKey{}).(*Meter); ok {

@@ -49,6 +49,11 @@ type Options struct {
 	Epoch uint64 `json:",omitempty"`
 	// Unelected restricts the file to the term 0 of replica.Group.ServingTerm, in which its writes fail with ErrFull.
 	Unelected bool
+
+	// These are for the database of a tenant.
+	MustExist bool `json:",omitempty"` // Begin fails with ErrMoved if the database has no pages
+	// Schema, unless it is 0, makes the file's first Begin fail with ErrOtherSchema if File.Schema differs.
+	Schema uint64 `json:",omitempty"`
 }
 
 // Copy is a function's database on this node, which may be stale.
@@ -70,6 +75,7 @@ type File struct {
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	last      *database // of the latest transaction
 	bookmark  Bookmark
+	schema    uint64          // see Schema
 	receipt   store.RequestID // for the next commit; zero if there is none
 	// These are the batches that Wait has not reported yet.
 	seen    *batch // the latest that the file has read or written

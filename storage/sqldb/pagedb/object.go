@@ -2,6 +2,9 @@ package pagedb
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/perigee-edge/perigee/storage/replica"
@@ -13,6 +16,36 @@ import (
 
 // ErrMoved means that an object has left the group since its file was opened. For its callers, that is like a failover.
 var ErrMoved = fmt.Errorf("the object has moved: %w", replica.ErrNotLeader)
+
+// ErrOtherSchema means that a database does not have Options.Schema.
+var ErrOtherSchema = errors.New("the schema of the database has changed")
+
+// Schema returns a number that changes with the database's schema, and whenever its contents are replaced. It describes the start
+// of the latest transaction, and is 0 without Options.MustExist.
+func (f *File) Schema() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.schema
+}
+
+// checkExisting applies Options.MustExist and Options.Schema to a new snapshot. An object that has left, or was deleted, looks empty.
+func (f *File) checkExisting(isFirst bool) error {
+	if f.pages == 0 {
+		return ErrMoved
+	}
+	var header [PageSize]byte
+	if err := f.read(0, header[:]); err != nil {
+		return err
+	}
+
+	// An import or a restore raises the cookie. It can repeat only with another bookmark number.
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d", f.key.name, f.bookmark.Number, field(header[:], offsetSchemaCookie)))
+	f.schema = binary.BigEndian.Uint64(sum[:]) | 1
+	if isFirst && f.options.Schema != 0 && f.options.Schema != f.schema {
+		return ErrOtherSchema
+	}
+	return nil
+}
 
 // Epoch returns Options.Epoch.
 func (f *File) Epoch() uint64 {

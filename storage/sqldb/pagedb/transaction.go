@@ -70,6 +70,9 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 			err = ErrRepeated
 		}
 	}
+	if err == nil && f.options.MustExist {
+		err = f.checkExisting(last == nil)
+	}
 	if err != nil {
 		f.end()
 		return err

@@ -64,6 +64,9 @@ func owned(m *perigee.Manifest, name string) (d perigee.Database, ok bool) {
 	if m != nil {
 		d, ok = manifest.FindStored(m.SQL, name)
 	}
+	if d.Many { // this is the catalog, and the limits are those of each tenant
+		d.Size, d.HistorySize = 0, 0
+	}
 	return d, ok && d.Function == ""
 }
 

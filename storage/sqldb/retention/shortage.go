@@ -193,8 +193,8 @@ func (s *Service) expendableOf(g *replica.Group, name string, size int64) (list 
 
 func configuresHistory(m *perigee.Manifest, name string) bool {
 	if namespace, isClass := store.ParseClassStore(name); isClass {
-		class, _ := manifest.ClassOf(m, namespace)
-		return m.Objects[class].History != 0 || m.Objects[class].OwnHistorySize() != 0
+		age, size, _ := manifest.HistoryOf(m, namespace)
+		return age != 0 || size != 0
 	}
 	d, _ := manifest.FindStored(m.SQL, name)
 	return d.History != 0 || d.HistorySize != 0

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 )
 
 // Request is one call on a connection.
@@ -26,6 +27,8 @@ type Request struct {
 
 	Replica  bool   `json:"replica,omitempty"`  // a local replica may answer reads
 	Bookmark string `json:"bookmark,omitempty"` // the version that such a replica must have reached
+
+	Jurisdiction string `json:"-"` // fail unless the tenant's database has it; "" = any
 }
 
 // Statement is a statement or a script, with its parameters in the form that DecodeValue reads.
@@ -126,6 +129,19 @@ func appendFields(b []byte, v any) []byte {
 	return append(append(b, ','), fields[1:]...)
 }
 
+// Tenant describes the database of one tenant.
+type Tenant struct {
+	Name         string    `json:"name"`
+	Jurisdiction string    `json:"jurisdiction,omitempty"`
+	Created      time.Time `json:"created"`
+}
+
+// TenantPage is a part of a catalog, sorted by name.
+type TenantPage struct {
+	Databases []Tenant `json:"databases"`
+	Next      string   `json:"next,omitempty"` // the argument after for the next page; "" at the end
+}
+
 // Error is a failed statement or call.
 type Error struct {
 	Message      string `json:"message"`
@@ -144,6 +160,7 @@ const (
 	Invalid         = "invalid"
 	Forbidden       = "forbidden"
 	NotFound        = "not_found"
+	Conflict        = "conflict"         // a tenant's database has another jurisdiction
 	Limit           = "limit"            // time, fuel, memory or size
 	Unavailable     = "unavailable"      // the call had no effect, so it is safe to repeat
 	UnknownOutcome  = "unknown_outcome"  // a write may have been committed

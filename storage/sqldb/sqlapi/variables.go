@@ -24,7 +24,7 @@ const (
 // VariablesFor returns the variables of a container, as NAME=VALUE. Those that select a database or a store are set only if the
 // manifest leaves no choice.
 func VariablesFor(m *perigee.Manifest) (env []string) {
-	if names := slices.Collect(maps.Keys(m.SQL)); len(names) == 1 {
+	if names := slices.Collect(maps.Keys(m.SQL)); len(names) == 1 && !m.HasTenants() {
 		env = SQLVariables("http://"+names[0]+".sql.internal", placeholder)
 	}
 	if len(m.Blobs) > 0 {
