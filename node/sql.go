@@ -30,13 +30,6 @@ func (n *Node) initDatabaseFiles() {
 // initSQL sets up the services that run the statements of guests, and the commands of operators.
 func (n *Node) initSQL() {
 	groups := n.groups
-	n.sqlAdmin = sqldb.NewAdmin(sqldb.AdminConfig{
-		Groups: groups,
-		Pages:  n.files.Set(),
-		Self:   n.ID(),
-		View:   n.View,
-		Bulk:   n.meshLink.Bulk,
-	})
 	n.sql = sqldb.New(sqldb.Config{
 		Self:   n.Claims(),
 		View:   n.View,
@@ -53,6 +46,15 @@ func (n *Node) initSQL() {
 		Locality:   n.objects.Locality(),
 		Migrations: n.loadMigrations,
 		Observe:    newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
+	})
+	n.sqlAdmin = sqldb.NewAdmin(sqldb.AdminConfig{
+		Groups:  groups,
+		Pages:   n.files.Set(),
+		Self:    n.ID(),
+		View:    n.View,
+		Bulk:    n.meshLink.Bulk,
+		Catalog: n.sql.Catalog(),
+		Objects: n.objectStore,
 	})
 }
 

@@ -216,6 +216,10 @@ func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error)
 		return nil, group.Errorf(http.StatusConflict, "%s holds the instances of a Workflow, whose list would keep this one: use `perigee workflow rm %s %s ID`", o.namespace, o.function, name)
 	}
 
+	if err := o.checkNotTenants(); err != nil {
+		return nil, err
+	}
+
 	err := api.Store.Delete(o.Context(), ref)
 	if err == nil || isNotFound(err) { // an object that hibernates has only its sockets
 		reset, errReset := objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (bool, error) {
@@ -230,6 +234,9 @@ func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error)
 
 func (api *Objects) dropObjects(o objectRequest) (any, error) {
 	o.namespace = o.PathValue("class") // a new class may have the name of a deleted one's namespace
+	if err := o.checkNotTenants(); err != nil {
+		return nil, err
+	}
 	if class, inUse := manifest.ClassOf(o.live, o.namespace); inUse {
 		return nil, group.Errorf(http.StatusConflict, "the namespace %s is in use: first deploy %s with a migration that deletes the class %s", o.namespace, o.function, class)
 	}
@@ -237,9 +244,21 @@ func (api *Objects) dropObjects(o objectRequest) (any, error) {
 }
 
 func (api *Objects) importObjects(o objectRequest) (any, error) {
+	if err := o.checkNotTenants(); err != nil {
+		return nil, err
+	}
+
 	count, err := api.Store.ImportNamespace(o.Context(), o.function, o.namespace, o.Body)
 	_, err = api.recordObjectCommand(o, admin.ActionObjectsImport, err)
 	return map[string]int{"objects": count}, err
+}
+
+// checkNotTenants refuses to add or delete the databases of tenants behind the back of their catalog.
+func (o objectRequest) checkNotTenants() error {
+	if stored, ok := perigee.TenantsOfNamespace(o.namespace); ok {
+		return group.Errorf(http.StatusConflict, "%s holds the databases of tenants, which a catalog lists: use `perigee sql` with the database %s/TENANT", o.namespace, stored)
+	}
+	return nil
 }
 
 // recordObjectCommand adds a successful command to the history. That reaches all nodes, so it names no object.

@@ -39,9 +39,10 @@ type SQL struct {
 }
 
 // declaredDatabase returns the declaration of a request's database, from the live revision or else from one that may still
-// serve. The request may give either of its names. StoredAs is always set in the result.
+// serve. The request may give either of its names. StoredAs is always set in the result, and is STORED/TENANT for a tenant.
 func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
-	function, name := r.PathValue("function"), r.PathValue("database")
+	function := r.PathValue("function")
+	name, tenant, isTenant := strings.Cut(r.PathValue("database"), "/")
 	if err := api.checkDatabaseAccess(r); err != nil {
 		return perigee.Database{}, err
 	}
@@ -63,6 +64,12 @@ func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 		return d, group.Errorf(http.StatusNotFound, "%s has no database %.80q: declare it with [sql.NAME] in its perigee.toml", function, name)
 	case d.Function != "":
 		return d, group.Errorf(http.StatusConflict, "database %s belongs to %s: name that function instead", name, d.Function)
+	case d.Many && !isTenant: // statements in the catalog could hide databases, or revive erased ones
+		return d, group.Errorf(http.StatusConflict, "%s has a database for each tenant: name one, as in %[1]s/TENANT", name)
+	case isTenant && !d.Many:
+		return d, group.Errorf(http.StatusNotFound, "database %s has no tenants, because it lacks many = true", name)
+	case isTenant:
+		d.StoredAs += "/" + tenant
 	}
 	return d, nil
 }

@@ -18,7 +18,7 @@ func partOf(u *url.URL) (timeline.Kind, string) {
 		return timeline.State, store
 	case "sql":
 		if u.Path != "/databases" { // the host of that listing names no database
-			return timeline.SQL, store
+			return timeline.SQL, store[strings.LastIndexByte(store, '.')+1:] // without the tenant
 		}
 	case "blob":
 		return timeline.Blob, store

@@ -9,14 +9,17 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -27,7 +30,7 @@ func errNoDatabase(c AdminCommand) error {
 // run runs a command on this node, which has just confirmed that it is the primary.
 func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) {
 	v := s.cfg.View()
-	g := s.cfg.Groups.ReplicaOf(v, c.Function)
+	g := s.cfg.Groups.CellReplica(v, c.cell())
 	if g == nil {
 		return nil, explain(c, replica.ErrNotLeader)
 	}
@@ -38,11 +41,14 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 		return nil, explain(c, err)
 	}
 	i := slices.IndexFunc(summary.Databases, func(d *store.Database) bool { return d.Name == c.Database })
-	if i < 0 && !c.Declared {
+	if i < 0 && !c.Declared && c.tenant == nil {
 		return nil, errNoDatabase(c)
 	}
 
-	f := s.cfg.Pages.Open(g, c.Database, adminFileOptions(v, c)) // only a handle: it reads nothing yet and needs no closing
+	f, stored, err := s.openFile(ctx, g, c)
+	if err != nil {
+		return nil, explain(c, err)
+	}
 	point, err := parsePoint(c)
 	if err != nil {
 		return nil, err
@@ -55,7 +61,7 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 	case Bookmark:
 		var b pagedb.Bookmark
 		if c.At == "" {
-			b, err = pagedb.Position(g, c.Database)
+			b, err = pagedb.Position(g, stored)
 		} else {
 			b, err = f.Resolve(ctx, point) // fails unless the point can still be restored
 		}
@@ -71,8 +77,11 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 	case Delete:
 		// Removed is set once the stored state reflects a manifest without the database. i is valid here, because a database
 		// that is neither declared nor stored was refused above.
-		if c.Declared || summary.Databases[i].Removed.IsZero() {
+		if c.Declared || c.tenant != nil || summary.Databases[i].Removed.IsZero() {
 			return nil, group.Errorf(http.StatusConflict, "database %s is in use: deploy %s without it first, and wait for the rollout to finish", c.Database, c.Function)
+		}
+		if err := s.dropTenants(ctx, c); err != nil {
+			return nil, explain(c, err)
 		}
 		drop := &store.Command{ID: store.NewRequestID(g.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
 
@@ -89,15 +98,44 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 	return io.NopCloser(bytes.NewReader(append(text, '\n'))), err
 }
 
-func adminFileOptions(v *perigee.View, c AdminCommand) pagedb.Options {
-	options := pagedb.Options{Undo: pagedb.UndoAssured}
+// openFile returns a database with its name in the store. The file is only a handle: it reads nothing yet and needs no closing.
+func (s *Admin) openFile(ctx context.Context, g *replica.Group, c AdminCommand) (_ *pagedb.File, name string, err error) {
+	var declared perigee.Database
+	name, _, _ = strings.Cut(c.Database, "/")
+	if fn := s.cfg.View().Desired.Functions[c.Function]; fn != nil {
+		declared, _ = manifest.FindStored(fn.Live.Manifest.SQL, name)
+	}
+
+	options := pagedb.Options{Undo: pagedb.UndoAssured, MaxSize: int64(declared.Size)}
 	if c.NoUndo {
 		options.Undo = pagedb.UndoNever
 	}
-	if fn := v.Desired.Functions[c.Function]; fn != nil {
-		options.MaxSize = int64(manifest.ByStoredName(fn.Live.Manifest.SQL)[c.Database].Size)
+
+	usesContents := c.Operation == Export || c.Operation == Import || c.Operation == Restore
+	switch {
+	case c.tenant != nil:
+		options.MustExist = true
+		if options.Epoch, err = s.cfg.Catalog.Admit(ctx, g, c.tenant); err == nil {
+			name, err = c.tenant.Database()
+		}
+	case declared.Many && usesContents:
+		err = group.Errorf(http.StatusConflict, "%s has a database for each tenant: name one, as in %[1]s/TENANT", name)
 	}
-	return options
+	return s.cfg.Pages.Open(g, name, options), name, err
+}
+
+// dropTenants deletes the databases that a catalog lists, before the catalog is deleted. It does nothing for another database.
+func (s *Admin) dropTenants(ctx context.Context, c AdminCommand) error {
+	page, _ := s.cfg.Catalog.List(ctx, tenant.Set{Function: c.Function, Database: c.Database}, "", 1) // a damaged database can be deleted too
+	if len(page.Databases) == 0 {
+		return nil
+	}
+
+	err := s.cfg.Objects.DropNamespace(ctx, c.Function, perigee.TenantNamespace(c.Database))
+	if e, ok := errors.AsType[*group.StatusError](err); ok && e.Status == http.StatusNotFound { // an earlier attempt has dropped it
+		return nil
+	}
+	return err
 }
 
 func parsePoint(c AdminCommand) (p pagedb.Point, err error) {
@@ -192,6 +230,8 @@ func explain(c AdminCommand, err error) error {
 		return known
 	case errors.Is(err, pagedb.ErrUnknown):
 		status, advice = http.StatusServiceUnavailable, "; check the outcome with `perigee sql ls`"
+	case errors.Is(err, objectdb.ErrMoved), errors.Is(err, objectdb.ErrMoving), errors.As(err, new(*objectdb.ElsewhereError)):
+		status, advice = http.StatusServiceUnavailable, "; try again"
 	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, store.ErrClosed):
 		status, advice = http.StatusServiceUnavailable, "; the primary has changed, so try again"
 	case errors.Is(err, pagedb.ErrInvalid):

@@ -3,6 +3,7 @@ package sqldb
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -345,5 +346,39 @@ func TestInterruptedCreationAndErasureAreCleanedUp(t *testing.T) {
 		a.expect("kept", "SELECT count(*) FROM t", "[[0]]")
 		a.catalog("PUT", "/b", "201 ")
 		a.catalog("PUT", "/c", "201 ")
+	})
+}
+
+func TestOperatorExportsImportsAndRestoresOneTenant(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		old, a := w.app("fra-1", firstSQL), w.app("iad-2", firstSQL, "CREATE TABLE u (n)")
+		old.catalog("PUT", "/acme?jurisdiction=eu", "201 ")
+		old.expect("acme", "INSERT INTO t VALUES ('exported')", "[]")
+		const remote = "fra-3" // it is within the jurisdiction, but does not lead
+		file, err := w.administer(remote, AdminCommand{Database: "tenants/acme", Operation: Export})
+		w.check(err)
+
+		// The imported file lacks a migration that the app has seen in the database.
+		a.expect("acme", "INSERT INTO u VALUES (1); UPDATE t SET n = 'replaced'", "[]")
+		result, err := w.administer(remote, AdminCommand{Database: "tenants/acme", Operation: Import, File: bytes.NewReader(file)})
+		w.check(err)
+		a.expect("acme", "SELECT n, (SELECT count(*) FROM u) FROM t", `[["exported",0]]`)
+
+		// The history and its bookmarks are those of the tenant.
+		var imported sqlapi.Replacement
+		w.check(json.Unmarshal(result, &imported))
+		_, err = w.administer("fra-1", AdminCommand{Database: "tenants/acme", Operation: Restore, At: imported.Before})
+		w.check(err)
+		a.expect("acme", "SELECT n, (SELECT count(*) FROM u) FROM t", `[["replaced",1]]`)
+
+		for want, c := range map[string]AdminCommand{
+			"outside the jurisdiction":   {Database: "tenants/acme", Operation: Export},
+			"has not been created":       {Database: "tenants/other", Operation: Import, File: bytes.NewReader(file)},
+			"a database for each tenant": {Database: "tenants", Operation: Import, File: bytes.NewReader(file)},
+		} {
+			if _, err := w.administer("iad-1", c); err == nil || !strings.Contains(err.Error(), want) {
+				w.t.Errorf("%s of %s: %v, want %s", c.Operation, c.Database, err, want)
+			}
+		}
 	})
 }

@@ -44,8 +44,9 @@ var (
 // tenantWorld is a cluster with real storage and cells. Its network and its clock are simulated.
 type tenantWorld struct {
 	*storagetest.Cluster
-	t     *testing.T
-	nodes sync.Map // by ID: the latest *Service
+	t      *testing.T
+	nodes  sync.Map // by ID: the latest *Service
+	admins sync.Map // likewise its *Admin
 
 	intercept atomic.Pointer[func(next http.RoundTripper, r *http.Request) (*http.Response, error)]
 }
@@ -102,6 +103,15 @@ func (w *tenantWorld) start(id perigee.NodeID) {
 			Migrations: migrationsInID,
 		})
 		w.nodes.Store(id, s)
+		w.admins.Store(id, NewAdmin(AdminConfig{
+			Groups:  groups,
+			Pages:   pages,
+			Self:    id,
+			View:    w.View,
+			Bulk:    groups.Config().Bulk,
+			Catalog: s.Catalog(),
+			Objects: objects,
+		}))
 		return func() {
 			s.Close()
 			objects.Close()
@@ -224,4 +234,16 @@ func (w *tenantWorld) storedObjects() (count int64) {
 		}
 	}
 	return count
+}
+
+// administer runs an operator's command on a node, and returns its result.
+func (w *tenantWorld) administer(on perigee.NodeID, c AdminCommand) ([]byte, error) {
+	c.Function = sites.Name
+	admin, _ := w.admins.Load(on)
+	result, err := admin.(*Admin).Do(w.t.Context(), c)
+	if err != nil {
+		return nil, err
+	}
+	defer result.Close()
+	return io.ReadAll(result)
 }

@@ -21,7 +21,8 @@ type layer struct {
 	pages map[uint32]location
 	floor uint32 // pages from here on were cut off, and are zero unless they are in pages
 
-	noHistory bool // see store.PageChange.NoHistory
+	noHistory    bool // see store.PageChange.NoHistory
+	keepsHistory bool // it replaces the contents of an object, which must not start anew
 
 	// These are for a Durable Object.
 	alarm *store.Alarm // nil if the transaction leaves it alone
@@ -135,9 +136,9 @@ func (ls layers) alarm() *store.Alarm {
 	return nil
 }
 
-// hideStored reports whether the layers have cut off all stored pages.
+// hideStored reports whether the layers have cut off all stored pages, and need none of their history.
 func (ls layers) hideStored() bool {
-	return slices.ContainsFunc(ls, func(l *layer) bool { return l.floor == 0 })
+	return slices.ContainsFunc(ls, func(l *layer) bool { return l.floor == 0 && !l.keepsHistory })
 }
 
 func (ls layers) release() {

@@ -19,7 +19,15 @@ func (f *File) administer(ctx context.Context, write bool, work func() error) er
 	}
 	o := f.options
 	defer f.SetOptions(o)
-	f.SetOptions(Options{MaxSize: o.MaxSize, Undo: o.Undo, Epoch: o.Epoch, LockTimeout: -1, IdleTimeout: -1, Timeout: -1})
+	f.SetOptions(Options{
+		MaxSize:     o.MaxSize,
+		Undo:        o.Undo,
+		Epoch:       o.Epoch,
+		MustExist:   o.MustExist,
+		LockTimeout: -1,
+		IdleTimeout: -1,
+		Timeout:     -1,
+	})
 	if err := f.Begin(ctx, write); err != nil {
 		return err
 	}
@@ -145,6 +153,7 @@ func (f *File) replace(ctx context.Context, fill func() error) (before, after Bo
 				return err
 			}
 		}
+		f.dirty.keepsHistory = f.options.MustExist
 		raiseCounters(header, previous, max(f.pages, 1))
 		if err := f.write(0, header); err != nil {
 			return err

@@ -52,6 +52,8 @@ func (s *Session) Open(name string) (*File, error) {
 	switch d, declared := m.SQL[name]; {
 	case !declared:
 		return nil, fmt.Errorf("%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
+	case d.Many:
+		return nil, fmt.Errorf("%s has a database for each tenant, so it cannot be opened as one file", name)
 	case d.Function == "":
 		f.options.MaxSize, f.mayBeLocal = int64(d.Size), !s.since.IsZero() && manifest.ReadsLocally(m, d.Reads)
 	case resolve == nil:
