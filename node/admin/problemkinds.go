@@ -477,6 +477,18 @@ var ProblemKinds = []ProblemInfo{
 		Description: "In the last 5 minutes, a writer has waited at least 5 seconds for a SQL database in vain (`SQLITE_BUSY`). Look for slow transactions, migrations, imports or an open `perigee sql shell`.",
 	},
 	{
+		Name:        "migration_failing",
+		Severity:    "warning",
+		Description: "A migration fails in the databases of some tenants. They are unchanged, and refuse the calls of the live revision. Repair their rows, or deploy a corrected migration.",
+		QuotesGuest: true,
+		Headline:    ProblemHeadline{"function %s has tenants that cannot be migrated", "%d functions have tenants that cannot be migrated"},
+	},
+	{
+		Name:        "migration_pending",
+		Severity:    "info",
+		Description: "The databases of some tenants lack migrations of the live revision. Each is migrated in the background, or before its next use.",
+	},
+	{
 		Name:        "objects_failing",
 		Severity:    "warning",
 		Description: "In the last 5 minutes, a Durable Object has crashed, exceeded a limit, lost its storage, been overloaded, failed to start or had an alarm that was 10 seconds late. Or, in the last hour, an alarm was dropped after its last retry.",

@@ -98,6 +98,7 @@ func (s *Service) serveImport(g *replica.Group, r *http.Request) *http.Response 
 		in.hops, _ = strconv.Atoi(r.URL.Query().Get("hops")) // the first request has none
 		var result importResult
 		result.Objects, err = in.run(r.Context(), r.Body)
+		s.NoteReplaced(g, Ref{Function: group.KeyOf(g).Function, Namespace: in.namespace})
 		if err != nil {
 			result.Error = err.Error()
 		}

@@ -105,6 +105,7 @@ type Service struct {
 	report       func(Reader, []byte) (any, error)
 	alarmDropped func(Alarm, error)             // may be nil
 	inUse        func(*replica.Group, Ref) bool // may be nil
+	replaced     func(*replica.Group, Ref)      // may be nil
 	anyInUse     func(*replica.Group) bool      // may be nil
 
 	// These are set by Register.

@@ -37,6 +37,17 @@ var (
 // forgotten, even if it stores nothing. HandleInUse must be called together with HandleAlarms.
 func (s *Service) HandleInUse(inUse func(*replica.Group, Ref) bool) { s.inUse = inUse }
 
+// HandleReplaced sets the function that a leader calls after an object has arrived, has left, or was deleted or replaced. The zero
+// ID stands for any object of the namespace. The function must not block. It must be set before the groups run.
+func (s *Service) HandleReplaced(replaced func(*replica.Group, Ref)) { s.replaced = replaced }
+
+// NoteReplaced calls the function from HandleReplaced.
+func (s *Service) NoteReplaced(g *replica.Group, ref Ref) {
+	if s.replaced != nil {
+		s.replaced(g, ref)
+	}
+}
+
 // Owns reads whether a cell owns an object. If not, the error is ErrMoving or an *ElsewhereError.
 func (s *Service) Owns(g *replica.Group, ref Ref) (Ownership, error) {
 	t, err := s.termOf(g)
@@ -74,6 +85,7 @@ func (s *Service) AwaitEpoch(ctx context.Context, g *replica.Group, ref Ref) (ui
 
 // DeleteOwned deletes an object that a cell owns, with its history. It is safe to repeat.
 func (s *Service) DeleteOwned(ctx context.Context, g *replica.Group, ref Ref) error {
+	defer s.NoteReplaced(g, ref)
 	return inspection{Service: s, group: g, ref: ref}.delete(ctx)
 }
 
@@ -114,6 +126,7 @@ func (t *term) newCell() *objectmove.Cell {
 		Lifecycle:   t.newLifecycle(),
 		ForgetAfter: cfg.ForgetAfter,
 		Logger:      cfg.Logger,
+		Moved:       func(object string) { t.service.NoteReplaced(t.group, t.refOf(object)) },
 		BackedUp: func() uint64 {
 			if cfg.BackedUp == nil {
 				return math.MaxUint64

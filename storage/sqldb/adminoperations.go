@@ -68,6 +68,9 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 		result = b.String()
 	case Import, Restore:
 		result, err = replace(ctx, c, f, point)
+		if c.tenant != nil {
+			s.cfg.Catalog.NoteReplaced(g, c.tenant)
+		}
 	case History:
 		result, err = history(ctx, f)
 	case KeepUndoPoint:

@@ -10,10 +10,12 @@
 //
 // If a guest's Scope is Gated, its output waits for replication instead of its statements; see unconfirmed.go.
 //
-// The database of a tenant is served in the same way by the leader of its cell; see tenants.go and package tenant.
+// The database of a tenant is served in the same way by the leader of its cell; see tenants.go and package tenant. That
+// leader also migrates it while it is idle; see backfill.go.
 //
 // Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
-// the JSON of package sqlapi. The service's goroutines end with the calls or the transactions that start them.
+// the JSON of package sqlapi. The service's goroutines end with the calls or the transactions that start them, or are jobs
+// of package group.
 package sqldb
 
 import (
@@ -59,11 +61,14 @@ type Service struct {
 	kind *group.Kind
 	pool *sqlrun.Pool
 
-	tenants *tenant.Service
+	tenants  *tenant.Service
+	progress *group.Kind // see MigrationProgress
 
 	mu      sync.Mutex          // guards the maps
 	held    map[string]*session // by token; a session is absent while a call uses it
 	watched map[string]*session // by token; the sessions that expect heartbeats
+
+	backfills map[backfillKey]*backfill
 }
 
 // New returns a Service, and registers it with the groups. It starts nothing.
@@ -87,6 +92,10 @@ func New(c Config) *Service {
 		Locality: c.Locality,
 		Query:    s.queryCatalog,
 	})
+	if c.Objects != nil {
+		s.backfills = map[backfillKey]*backfill{}
+		s.registerBackfills()
+	}
 	return s
 }
 

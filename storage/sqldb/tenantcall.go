@@ -144,6 +144,11 @@ func (s *Service) runOnLeader(ctx context.Context, g *replica.Group, key sqlrun.
 		s.tenants.Count(g, c.Tenant, c.Origin)
 	}
 
+	// An operator may have repaired the database, and a revision that is not live may have created it.
+	if err == nil && c.Admin && c.MayCommit && ctx.Value(backfillContext{}) == nil {
+		s.tenants.NoteReplaced(g, c.Tenant)
+	}
+
 	if errors.Is(err, pagedb.ErrOtherSchema) {
 		return &reply{replyHead: replyHead{OtherSchema: true}}, nil
 	}

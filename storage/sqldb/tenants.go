@@ -91,8 +91,8 @@ func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates boo
 
 	var m *migrator
 	open := func() *migrator {
-		m = t.service.newMigrator(ctx, t.set.Function, t.set.Database, t.declared.MigrationsTable)
-		m.conn.tenant, m.conn.maxSize, m.creates = &tenantLink{target: target}, int64(t.declared.Size), creates
+		m = t.newMigrator(ctx, target)
+		m.creates = creates
 		return m
 	}
 	for range maxMigrationAttempts {
@@ -114,6 +114,12 @@ func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates boo
 	return report, m.schema, nil
 }
 
+func (t *Tenants) newMigrator(ctx context.Context, target tenant.Target) *migrator {
+	m := t.service.newMigrator(ctx, t.set.Function, t.set.Database, t.declared.MigrationsTable)
+	m.conn.tenant, m.conn.maxSize = &tenantLink{target: target}, int64(t.declared.Size)
+	return m
+}
+
 // errMigration returns the error for a call that has not run, so that its caller neither doubts that nor takes the migration's
 // error code for its own.
 func errMigration(target tenant.Target, cause error) *sqlapi.Error {
@@ -121,7 +127,11 @@ func errMigration(target tenant.Target, cause error) *sqlapi.Error {
 	if e, ok := errors.AsType[*sqlapi.Error](cause); ok && (e.Reason == sqlapi.TransactionLost || e.Reason == sqlapi.UnknownOutcome) {
 		reason = sqlapi.Unavailable
 	}
-	return sqlapi.Errorf(sqlapi.CodeError, reason, "migrate the database %s: %v", target, cause)
+	return sqlapi.Errorf(sqlapi.CodeError, reason, "%s%v", errMigrationPrefix(target), cause)
+}
+
+func errMigrationPrefix(target tenant.Target) string {
+	return "migrate the database " + target.String() + ": "
 }
 
 func (t *Tenants) loadMigrations(ctx context.Context) (*bundledMigrations, error) {

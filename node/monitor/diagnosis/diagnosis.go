@@ -26,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 	"github.com/perigee-edge/perigee/storage/sqldb/retention"
 )
@@ -122,6 +123,7 @@ type Local struct {
 	FailingStores    []group.FailingStore
 	BufferRefusals   []string // function names
 	LockedDatabases  []pagedb.Contention
+	TenantMigrations []sqldb.LocalMigrations
 	ObjectFailures   []object.Failure
 	Workflows        []workflow.Condition
 	InstanceFailures []worker.InstanceFailure

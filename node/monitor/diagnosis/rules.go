@@ -39,6 +39,7 @@ func (s *Snapshot) rules() []problemRule {
 		{ownStatus, func() []admin.Problem { return s.processProblems(cmp.Or(s.NotReady, s.TakingOver)) }},
 		{ownStatus, s.deployProblems},
 		{ownStatus | peerStatus, s.scheduleProblems},
+		{ownStatus | peerStatus, s.tenantMigrationProblems},
 		{ownStatus, func() []admin.Problem { return pauseProblems(s.View) }},
 		{ownStatus, func() []admin.Problem { return ingressProblems(s.View) }},
 		{ownStatus | peerStatus, s.ownDNSProblems},

@@ -70,6 +70,9 @@ type Instances interface {
 type Config struct {
 	Group *replica.Group
 	Term  uint64 // the Raft term in which this node leads the group
+
+	// Moved is called after an object may have arrived or left. It is optional.
+	Moved func(object string)
 	// Write commits a command, like group.Service.Write.
 	Write     func(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error)
 	Peers     Peers
@@ -299,6 +302,13 @@ func (c *Cell) propose(op store.Op) (uint64, error) {
 		c.cfg.Instances.CheckAlarms()
 	case store.OpAdopt, store.OpCorrect:
 		c.cfg.Instances.CheckAlarms()
+		fallthrough
+	case store.OpSeal:
+		for _, o := range op.Owners.Objects {
+			if c.cfg.Moved != nil {
+				c.cfg.Moved(o.Object)
+			}
+		}
 	}
 	return uint64(result.Ops[0].Number), nil
 }

@@ -43,6 +43,29 @@ type MigrationReport struct {
 	Before  string   `json:"before,omitempty"` // the bookmark from before them; "" if the database was empty
 }
 
+// CellMigrations says which tenants in one cell lack migrations of the live revision.
+type CellMigrations struct {
+	Cell         uint16         `json:"cell"`
+	Node         perigee.NodeID `json:"node,omitempty"` // its leader
+	Jurisdiction string         `json:"jurisdiction,omitempty"`
+
+	Databases int                `json:"databases"`
+	Unchecked int                `json:"unchecked"` // the leader has yet to find out whether these are behind
+	Behind    int                `json:"behind"`
+	Failing   int                `json:"failing"`            // those that are behind, and whose latest attempt has failed
+	Failures  []MigrationFailure `json:"failures,omitempty"` // the first ones by name
+
+	AwaitsRollout bool   `json:"awaits_rollout,omitempty"` // only the databases that are used are migrated for now
+	Error         string `json:"error,omitempty"`          // why the cell makes no progress, or has not answered
+}
+
+// MigrationFailure says why the database of a tenant cannot be migrated.
+type MigrationFailure struct {
+	Name      string `json:"name"`
+	Migration string `json:"migration,omitempty"` // FILE:LINE, if one statement is at fault
+	Cause     string `json:"cause,omitempty"`     // "" outside the database's jurisdiction, because it may quote a row
+}
+
 // CheckKeepsMigrations refuses a request that drops or renames the table of migrations, which may be "" for the default. It is
 // for libSQL clients, because a schema tool removes every table that its own schema lacks.
 func (r *Request) CheckKeepsMigrations(table string) *Error {

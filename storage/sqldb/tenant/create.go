@@ -105,7 +105,7 @@ func (s *Service) finishCreating(ctx context.Context, c Creation, p Place, reaso
 	}
 
 	target := c.Target
-	target.creating = &p
+	target.known = &p
 	if err := c.Initialize(ctx, target); err != nil {
 		return p, false, err
 	}

@@ -74,6 +74,13 @@ func (s *Service) Count(g *replica.Group, a *Address, from perigee.Region) {
 	}
 }
 
+// NoteReplaced is objectdb.Service.NoteReplaced for an address.
+func (s *Service) NoteReplaced(g *replica.Group, a *Address) {
+	if ref, err := a.ref(group.KeyOf(g).Function); err == nil {
+		s.cfg.Objects.NoteReplaced(g, ref)
+	}
+}
+
 // The operations on a whole database. All are safe to repeat.
 const (
 	operationFind  = "find"

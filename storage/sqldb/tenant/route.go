@@ -40,8 +40,8 @@ func (r *Redirect) Error() string { return r.Cause }
 // An attempt must return an error only if it has had no effect, because Route may then make another one in another cell. It
 // returns a leader's *Redirect as it is.
 func (s *Service) Route(ctx context.Context, t Target, attempt func(Place) error) error {
-	if t.creating != nil {
-		return s.follow(ctx, t.creating, attempt)
+	if t.known != nil {
+		return s.follow(ctx, t.known, attempt)
 	}
 
 	p, cached := s.places.Get(t.key())

@@ -64,8 +64,11 @@ type Target struct {
 	Name         string
 	Jurisdiction string // Route fails unless the database has it; "" = any
 
-	creating *Place // see Service.Create
+	known *Place // spares Route the catalog
 }
+
+// At returns the target for a database that a cell stores. It is for one caller at a time.
+func (set Set) At(p Place) Target { return Target{Set: set, Name: p.Name, known: &p} }
 
 // String returns the name that users know, such as tenants/acme.
 func (t Target) String() string { return t.Database + "/" + t.Name }
