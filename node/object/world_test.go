@@ -28,6 +28,8 @@ type world struct {
 	manifest perigee.Manifest
 	ids      []perigee.NodeID
 
+	attach func(perigee.NodeID, *Service, *pagedb.Set) // adds services to a node that starts; may be nil
+
 	nodes sync.Map // by ID: the latest *testNode
 	ran   sync.Map // the words that an instance has seen
 
@@ -69,7 +71,19 @@ func (w *world) start(id perigee.NodeID) {
 		pages := pagedb.NewSet(pagedb.Config{Write: groups.Write})
 		store := objectdb.New(objectdb.Config{Pages: pages, Write: groups.Write, Logger: w.Logger})
 		store.Register(groups, w.View)
-		n.Service = New(Config{Self: viewtest.Claims(id), View: w.View, Watch: w.Watch, Groups: groups, Store: store, Logger: w.Logger})
+		n.Service = New(Config{
+			Self:    viewtest.Claims(id),
+			View:    w.View,
+			Watch:   w.Watch,
+			Groups:  groups,
+			Store:   store,
+			Crowded: func(perigee.RevisionID) bool { return false },
+			Publish: func(map[string]perigee.ObjectFlags) {},
+			Logger:  w.Logger,
+		})
+		if w.attach != nil {
+			w.attach(id, n.Service, pages)
+		}
 		n.SetRunner(journalRunner{w, id})
 		return func() {
 			n.Close()

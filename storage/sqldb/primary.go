@@ -202,7 +202,7 @@ func (s *session) isResumedBy(c *call, g *replica.Group) bool {
 
 func (s *Service) openSession(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (_ *session, err error) {
 	options := fileOptions(c)
-	if c.Tenant != nil {
+	if c.Tenant != nil && c.Write { // the file checks the ownership for a read, which therefore goes on during a move
 		if options.Epoch, err = s.tenants.Admit(ctx, g, c.Tenant); err != nil {
 			return nil, err
 		}

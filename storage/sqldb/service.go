@@ -19,6 +19,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"io/fs"
@@ -35,6 +36,10 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
 	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
+
+// warmConnections is a function's share of the default pool. Beyond it, its databases take over each other's connections, because
+// opening one costs as much as six queries.
+const warmConnections = 32
 
 // Config holds the dependencies of a Service.
 type Config struct {
@@ -73,6 +78,7 @@ type Service struct {
 
 // New returns a Service, and registers it with the groups. It starts nothing.
 func New(c Config) *Service {
+	c.Pool.ReuseFrom = cmp.Or(c.Pool.ReuseFrom, warmConnections)
 	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}}
 	s.kind = &group.Kind{
 		PeerPath:      "/sql",

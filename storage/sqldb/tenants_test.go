@@ -308,6 +308,11 @@ func TestMoveWaitsForTransactionOfTenant(t *testing.T) {
 		moved := make(chan error)
 		go func() { moved <- w.move("acme", "iad-1") }()
 		time.Sleep(6 * time.Second) // longer than a transaction lasts without heartbeats
+		began := time.Now()
+		w.app("fra-2", firstSQL).expect("acme", "SELECT count(*) FROM t", "[[0]]")
+		if took := time.Since(began); took > time.Second {
+			w.t.Errorf("a read has waited %v for the move", took)
+		}
 		a.expect("acme", "INSERT INTO t VALUES (2)", "[]")
 		a.expect("acme", "COMMIT", "[]")
 		w.check(<-moved)
@@ -379,6 +384,26 @@ func TestOperatorExportsImportsAndRestoresOneTenant(t *testing.T) {
 			if _, err := w.administer("iad-1", c); err == nil || !strings.Contains(err.Error(), want) {
 				w.t.Errorf("%s of %s: %v, want %s", c.Operation, c.Database, err, want)
 			}
+		}
+	})
+}
+
+func TestTenantsDoNotShareTheCachesOfConnections(t *testing.T) {
+	withTenants(t, oneNode, func(w *tenantWorld) {
+		m := sites
+		m.SQL = map[string]perigee.Database{"tenants": {Many: true}}
+		a := w.app("iad-1")
+		a.transport = w.node("iad-1").Transport(&perigee.Revision{Manifest: m})
+
+		// The same statement finds its table on another page in each database.
+		for i := range warmConnections + 3 {
+			name := fmt.Sprint("t", i)
+			a.catalog("PUT", "/"+name, "201 ")
+			tables := []string{"CREATE TABLE other (n);", "CREATE VIRTUAL TABLE t USING fts5(n);"}
+			a.expect(name, fmt.Sprintf("%s %s INSERT INTO t VALUES ('tea %d')", tables[i%2], tables[1-i%2], i), "[]")
+		}
+		for i := range warmConnections + 3 {
+			a.expect(fmt.Sprint("t", i), "SELECT n FROM t WHERE t MATCH 'tea'", fmt.Sprintf(`[["tea %d"]]`, i))
 		}
 	})
 }

@@ -51,7 +51,7 @@ type Options struct {
 	Unelected bool
 
 	// These are for the database of a tenant.
-	MustExist bool `json:",omitempty"` // Begin fails with ErrMoved if the database has no pages
+	MustExist bool `json:",omitempty"` // Begin fails with ErrMoved if the database has no pages, or its cell is not reconciled
 	// Schema, unless it is 0, makes the file's first Begin fail with ErrOtherSchema if File.Schema differs.
 	Schema uint64 `json:",omitempty"`
 }

@@ -30,7 +30,7 @@ func (f *File) Schema() uint64 {
 
 // checkExisting applies Options.MustExist and Options.Schema to a new snapshot. An object that has left, or was deleted, looks empty.
 func (f *File) checkExisting(isFirst bool) error {
-	if f.pages == 0 {
+	if f.pages == 0 || f.view.Ownership().Forked { // after a promotion or a restore, another cell may have a later copy
 		return ErrMoved
 	}
 	var header [PageSize]byte

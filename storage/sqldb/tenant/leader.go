@@ -31,8 +31,8 @@ func (a *Address) ref(function string) (objectdb.Ref, error) {
 	return objectdb.Ref{Function: function, Namespace: a.Namespace, ID: id}, nil
 }
 
-// Admit returns the pagedb.Options.Epoch for a database that a cell owns. It waits for a move that is being decided. The caller must
-// also set pagedb.Options.MustExist, unless Address.Creates is set, and pass any error to Explain.
+// Admit returns the pagedb.Options.Epoch for a database that a cell owns. It waits for a move that is being decided. A file that
+// only reads needs no epoch. Every caller must set pagedb.Options.MustExist, unless Address.Creates is set, and pass any error to Explain.
 func (s *Service) Admit(ctx context.Context, g *replica.Group, a *Address) (epoch uint64, err error) {
 	ref, err := a.ref(group.KeyOf(g).Function)
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *Service) Admit(ctx context.Context, g *replica.Group, a *Address) (epoc
 // database's place.
 func (s *Service) Explain(g *replica.Group, a *Address, err error) *Redirect {
 	if errors.Is(err, objectdb.ErrMoved) {
-		ref, _ := a.ref(group.KeyOf(g).Function) // Admit has accepted it
+		ref, _ := a.ref(group.KeyOf(g).Function) // the file was opened with it
 		var owned objectdb.Ownership
 		if owned, err = s.cfg.Objects.Owns(g, ref); err == nil { // if it is stored, it has left and returned
 			return &Redirect{Cell: a.Cell, Absent: !owned.Stored && a.Creates == "", Cause: "the database has moved, or was erased"}
