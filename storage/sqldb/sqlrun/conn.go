@@ -49,6 +49,7 @@ type conn struct {
 	// These are set by the file system.
 	page         [pagedb.PageSize]byte
 	committed    bool // SQLite has finished a commit
+	sawEmptyFile bool // see hasLeftEmptyFile
 	fileError    error
 	scratchBytes int64
 

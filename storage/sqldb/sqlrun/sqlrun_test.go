@@ -401,3 +401,11 @@ func TestSnapshotsLeaveConnectionsToWriters(t *testing.T) {
 		t.Errorf("after the first snapshot: %v", err)
 	}
 }
+
+func TestConnectionReturnsToFirstCommitAfterAReaderThatLackedIt(t *testing.T) {
+	writer := newClient(t, Config{})
+	earlyReader := connect(t, writer.pool, writer.key, &memoryFile{})
+	writer.expect("CREATE TABLE t (n); INSERT INTO t VALUES (1)", "[]")
+	earlyReader.expect("SELECT count(*) FROM sqlite_schema", "[[0]]")
+	writer.expect("SELECT n FROM t", "[[1]]")
+}

@@ -81,8 +81,30 @@ func (m mainFile) Lock(level vfs.LockLevel) error {
 	return nil
 }
 
+// SQLite keeps its cache of pages if these bytes of the header are those that it has last read or written. They include the number
+// of pages, which is never as large as in impossibleVersion.
+const (
+	versionOffset     = 24
+	versionBytes      = 16
+	impossibleVersion = "\x00\x00\x00\x00\xff\xff\xff\xff\x00\x00\x00\x00\x00\x00\x00\x00"
+)
+
+// hasLeftEmptyFile reports whether the file has pages, but had none in the connection's previous transaction.
+//
+// SQLite caches the first page of an empty file as zeros without reading it, so it still remembers the version from before. A
+// connection can return to that version: it serves a writer, then a reader that does not see the commit yet, and then one that does.
+func (c *conn) hasLeftEmptyFile() bool {
+	wasEmpty := c.sawEmptyFile
+	c.sawEmptyFile = c.run.file.Pages() == 0
+	return wasEmpty && !c.sawEmptyFile
+}
+
 func (m mainFile) ReadAt(p []byte, offset int64) (n int, err error) {
 	c := m.conn
+	if offset == versionOffset && len(p) == versionBytes && c.hasLeftEmptyFile() {
+		return copy(p, impossibleVersion), nil
+	}
+
 	for n < len(p) {
 		at := offset + int64(n)
 		if at/pagedb.PageSize >= int64(c.run.file.Pages()) {
