@@ -27,9 +27,9 @@ func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
 				"or first deploy object_placement = \"primary\" and wait until `perigee objects cells %[1]s` lists only cell 0; a cell stays while it has objects with a jurisdiction, or stored objects have unique IDs from it", next.Name, perigee.ReplicationAsync)
 		case c.Jurisdiction() == 0:
 		case directory == 0 && !manifest.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions):
-			return fmt.Errorf("the primary of %s records where its Durable Objects with the jurisdiction %q are: keep placement.residency within %s, or deploy under another name", next.Name, j, j.Group())
+			return fmt.Errorf("the primary of %s records where its Durable Objects or tenants with the jurisdiction %q are: keep placement.residency within %s, or deploy under another name", next.Name, j, j.Group())
 		case !key.hasNodeUnder(v, next.Policy()) && (live == nil || key.hasNodeUnder(v, live.Policy())):
-			return fmt.Errorf("%s has a cell for Durable Objects with the jurisdiction %q, but the placement allows no node in %s: allow one, or deploy under another name", next.Name, j, j.Group())
+			return fmt.Errorf("%s has a cell for Durable Objects or tenants with the jurisdiction %q, but the placement allows no node in %s: allow one, or deploy under another name", next.Name, j, j.Group())
 		}
 	}
 	return nil
@@ -52,7 +52,7 @@ func (key Key) checkConfined(v *perigee.View, db *store.DB) error {
 	return db.View(func(tx *store.Tx) error {
 		for _, j := range UnconfinedJurisdictions(v, fn.Policy()) {
 			if tx.HasObjectIn(j) {
-				return fmt.Errorf("this copy has Durable Objects with the jurisdiction %q that only a residency kept there: run `perigee placement set %s --residency %s` first", j, key, j.Group())
+				return fmt.Errorf("this copy has Durable Objects or tenants with the jurisdiction %q that only a residency kept there: run `perigee placement set %s --residency %s` first", j, key, j.Group())
 			}
 		}
 		return nil

@@ -36,10 +36,10 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 		path := "/state/has-objects/" + next.Name + "?jurisdiction=" + j.String()
 		answer, err := s.groups.Fetch(ctx, next.Name, path, nil, func() ([]byte, error) { return s.hasObjectsIn(ctx, next.Name, j) })
 		switch {
-		case err != nil && (declaresObjects(next.Live) || hadObjects(live)): // other functions can be deployed during an outage
-			return fmt.Errorf("the placement is not within %s, so check that no Durable Object has the jurisdiction %q: %w", j.Group(), j, err)
+		case err != nil && (declaresObjects(next.Live) || mayHaveObjects(live)): // other functions can be deployed during an outage
+			return fmt.Errorf("the placement is not within %s, so check that no Durable Object or tenant has the jurisdiction %q: %w", j.Group(), j, err)
 		case string(answer) == "true":
-			return fmt.Errorf("a Durable Object at the primary of %s has the jurisdiction %q: keep placement.residency within %s until you have deleted all such objects with `perigee objects rm`, or deploy under another name", next.Name, j, j.Group())
+			return fmt.Errorf("a Durable Object or tenant at the primary of %s has the jurisdiction %q: keep placement.residency within %s until you have deleted all of them with `perigee objects rm` or `perigee sql erase`, or deploy under another name", next.Name, j, j.Group())
 		}
 	}
 	return nil
@@ -54,8 +54,9 @@ func mayHaveResidedIn(v *perigee.View, live *perigee.Function, h *perigee.Primar
 	return p == nil || slices.Contains(v.Desired.Regions.Groups(p.Region), j.Group())
 }
 
-func hadObjects(fn *perigee.Function) bool {
-	return fn != nil && (declaresObjects(fn.Live) || slices.ContainsFunc(fn.Kept, declaresObjects))
+// mayHaveObjects takes nil for a removed function, whose revisions are unknown.
+func mayHaveObjects(fn *perigee.Function) bool {
+	return fn == nil || declaresObjects(fn.Live) || slices.ContainsFunc(fn.Kept, declaresObjects)
 }
 
 func declaresObjects(r *perigee.Revision) bool {

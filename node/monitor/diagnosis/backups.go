@@ -34,7 +34,7 @@ func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
 			continue
 		}
 		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, []string{key.Function},
-			"continuous backup omits the objects of %s, whose jurisdiction %q allows none of its destinations: enable an S3 service in %s", key, key.Jurisdiction(), key.Jurisdiction().Group()))
+			"continuous backup omits the objects and tenants of %s, whose jurisdiction %q allows none of its destinations: enable an S3 service in %s", key, key.Jurisdiction(), key.Jurisdiction().Group()))
 	}
 	if len(functions) > 0 {
 		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, functions,
