@@ -61,6 +61,9 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.UserClie
 	if len(m.Workflows) > 0 {
 		fmt.Fprintf(stderr, "note: the instances of Workflows are not copied, because they would repeat the effects of those in %s\n", source)
 	}
+	if m.HasTenants() {
+		fmt.Fprintf(stderr, "note: the preview starts without tenants, because an erasure in %s would not reach their copies\n", source)
+	}
 	if p, err = d.target.nodeForCopy(ctx, p, source, m); err != nil {
 		return nil, err
 	}

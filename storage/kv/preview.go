@@ -48,7 +48,7 @@ type provenance struct {
 
 // CopyToPreview gives a preview that is about to be deployed with the manifest m a copy of another function's data, as of one
 // moment in each cell. This node becomes its primary. Queues, alarms, Workflows and the progress of triggers are left out, so
-// that no work is done twice.
+// that no work is done twice. So are the databases of tenants, because an erasure would not reach their copies.
 func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.Manifest) (copied perigee.CopiedState, err error) {
 	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
@@ -58,8 +58,8 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 		return copied, err
 	}
 
-	if len(m.Workflows) > 0 && len(s.ownStores(m)) == 0 {
-		return copied, nil // it has only Workflows, which start empty
+	if (len(m.Workflows) > 0 || m.HasTenants()) && len(s.ownStores(m)) == 0 {
+		return copied, nil // it has only stores that start empty
 	}
 
 	staged := &stagedCells{service: s, storage: st}
@@ -92,6 +92,9 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 			renew(tx, now)
 			return err
 		})
+		if err == nil {
+			err = cell.db.PurgeDropped()
+		}
 		if err != nil {
 			return copied, err
 		}
@@ -166,6 +169,9 @@ func (s *Service) checkCopy(source string, m *perigee.Manifest) (*perigee.Policy
 	case group.LatestPrimary(v, source) == nil:
 		return nil, fmt.Errorf("%s has no data on the nodes: see `perigee state ls %[1]s`", source)
 	}
+	if err := manifest.CheckKeepsTenants(&from.Live.Manifest, m); err != nil { // a catalog must not pass for an ordinary database
+		return nil, err
+	}
 	if rule := placement.Loosens(&m.Placement, from.Policy(), v.Desired.Regions); rule != "" {
 		return nil, fmt.Errorf("the data of %s is subject to %s: add that rule to the preview's placement", source, rule)
 	}
@@ -193,11 +199,14 @@ func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest,
 }
 
 // ownStores returns the stores that a manifest declares for its own function, and whether each is kept on the nodes. It leaves
-// out the instances of Workflows, whose copies would repeat the effects of the originals.
+// out the instances of Workflows, whose copies would repeat the effects of the originals, and the catalogs of tenants.
 func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	stores := map[storeName]bool{}
 	for _, own := range manifest.OwnStores(m) {
 		if _, isWorkflow := perigee.WorkflowOfClass(own.Stored); isWorkflow && own.Kind == manifest.Objects {
+			continue
+		}
+		if own.Kind.Listed == perigee.KindSQL && m.SQL[own.Name].Many {
 			continue
 		}
 		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.natsConfig.Local)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // A Durable Object is a SQL database with an optional name and alarm. Its key is the ID of its namespace (four bytes, big
@@ -127,7 +129,7 @@ func (tx *Tx) namespaceRows() (list []*Namespace) {
 
 func (tx *Tx) createNamespace(from Namespace) *Namespace {
 	tx.use(Databases | Objects)
-	if HoldsTenants(from.Name) {
+	if _, ok := perigee.TenantsOfNamespace(from.Name); ok {
 		tx.zeroFreedPages()
 	}
 
