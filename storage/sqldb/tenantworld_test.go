@@ -47,6 +47,7 @@ type tenantWorld struct {
 	t      *testing.T
 	nodes  sync.Map // by ID: the latest *Service
 	admins sync.Map // likewise its *Admin
+	states sync.Map // and its *storagetest.Node
 
 	intercept atomic.Pointer[func(next http.RoundTripper, r *http.Request) (*http.Response, error)]
 }
@@ -89,7 +90,7 @@ func (w *tenantWorld) check(err error) {
 }
 
 func (w *tenantWorld) start(id perigee.NodeID) {
-	w.Start(id, func(groups *group.Service) func() {
+	state := w.Start(id, func(groups *group.Service) func() {
 		pages := pagedb.NewSet(pagedb.Config{Write: groups.Write})
 		objects := objectdb.New(objectdb.Config{Pages: pages, Write: groups.Write, Logger: w.Logger})
 		objects.Register(groups, w.View)
@@ -117,6 +118,13 @@ func (w *tenantWorld) start(id perigee.NodeID) {
 			objects.Close()
 		}
 	})
+	state.HoldWith(w.node(id).cfg.Objects)
+	w.states.Store(id, state)
+}
+
+func (w *tenantWorld) state(id perigee.NodeID) *storagetest.Node {
+	state, _ := w.states.Load(id)
+	return state.(*storagetest.Node)
 }
 
 // migrationsInID returns the migrations of a revision whose ID lists them, one in each line.

@@ -117,6 +117,7 @@ func statement(sql string, params ...any) sqlapi.Statement {
 
 // query runs statements in a catalog, and returns the rows of the last one. A catalog is empty until its first Create.
 func (s *Service) query(ctx context.Context, set Set, statements ...sqlapi.Statement) (places []Place, _ error) {
+	lineage := s.catalogLineage(set.Function)
 	var resp *sqlapi.Response
 	for range maxQueryAttempts {
 		resp = s.cfg.Query(ctx, set, statements)
@@ -136,6 +137,7 @@ func (s *Service) query(ctx context.Context, set Set, statements ...sqlapi.State
 		if err != nil {
 			return nil, fmt.Errorf("the catalog of %s is damaged: %w", set.Database, err)
 		}
+		p.lineage = lineage
 		places = append(places, p)
 	}
 	return places, err

@@ -45,6 +45,7 @@ func (s *Service) Route(ctx context.Context, t Target, attempt func(Place) error
 	}
 
 	p, cached := s.places.Get(t.key())
+	cached = cached && p.lineage == s.catalogLineage(t.Function) // a restored catalog may have another database by that name
 	for absences := 0; ; absences++ {
 		cached = cached && t.accepts(p) // the name may have been erased and created again
 		if !cached {

@@ -16,6 +16,7 @@
 package tenant
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/objectdb/locality"
+	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
@@ -50,6 +52,8 @@ type Service struct {
 	kind   *group.Kind
 	places *lru.Cache[placeKey, Place]
 	clean  sync.Map // the catalogState of each Set whose catalog this node has led
+
+	searched sync.Map // by group.Key: the lineages with which a cell has no strays
 }
 
 // Set identifies the tenants of one declaration.
@@ -80,6 +84,7 @@ type Place struct {
 	Cell group.Key
 
 	state   string
+	lineage uint64    // of the catalog that has the row
 	checked time.Time // when Locate last asked for it
 }
 
@@ -118,8 +123,13 @@ func New(c Config) *Service {
 		InCells:     true,
 		Decode:      s.receive,
 		Serve:       s.serve,
-		Upkeep:      s.startCleanUp,
+		Upkeep:      s.upkeep,
 	}
 	c.Groups.Register(s.kind)
 	return s
+}
+
+// upkeep implements group.Kind.Upkeep.
+func (s *Service) upkeep(v *perigee.View, g *replica.Group, now time.Time) time.Time {
+	return cmp.Or(s.startAdopting(v, g, now), s.startCleanUp(v, g, now)) // the first one has the shorter pause
 }
