@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/remote"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/internal/manifest/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/group"
@@ -40,7 +41,11 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 
 			name := args[1]
 			if fn, _, err := p.Function(cmd.Context(), key.Function); err == nil && id == "" { // a removed function has only stored names
-				_, name = findStore(&fn.Live.Manifest, name)
+				var kind string
+				kind, name = findStore(&fn.Live.Manifest, name)
+				if _, many := manifest.TenantsIn(&fn.Live.Manifest, perigee.TenantNamespace(name)); many && kind == perigee.KindSQL {
+					return fmt.Errorf("%s has a database for each tenant: export each one with `perigee sql export %s %[1]s/NAME FILE`", args[1], key.Function)
+				}
 			}
 			s, err := p.State(cmd.Context(), key.Function)
 			if err != nil {
