@@ -344,8 +344,11 @@ func (d *Desired) CertificateFor(host string) *WebEntry {
 // one, so that clients cannot cause work by inventing names.
 func (d *Desired) SubjectFor(host string) string {
 	routeHost, subdomain := d.CutSubdomain(host)
-	if subdomain == "" || strings.HasPrefix(routeHost, "*.") {
+	switch {
+	case subdomain == "" || strings.HasPrefix(routeHost, "*."):
 		return routeHost
+	case !strings.Contains(d.Domain, "."): // clients reject a wildcard for a top-level domain, such as localhost
+		return host
 	}
 	return "*." + d.Domain
 }

@@ -327,4 +327,9 @@ func TestLabelsOfPreviewNeverTakeAnotherFunctionsHost(t *testing.T) {
 	if got := d.CertificateFor("acme--shop-p1.fn.test").Name; got != "*.fn.test" {
 		t.Errorf("a label gets the certificate for %s", got)
 	}
+
+	d.Domain = "localhost"
+	if got := perigee.NewDesired(*d).SubjectFor("acme--shop-p1.localhost"); got != "acme--shop-p1.localhost" {
+		t.Errorf("below a top-level domain, a label gets a certificate for %s", got)
+	}
 }
