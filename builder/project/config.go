@@ -50,6 +50,7 @@ const (
 	bindAssets      = "assets"
 	bindKV          = "kv"
 	bindD1          = "d1"
+	bindDatabases   = "databases"
 	bindR2          = "r2"
 	bindObject      = "object"
 	bindWorkflow    = "workflow"
@@ -71,6 +72,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindAssets:      {"assets", "Perigee.Fetcher"},
 	bindKV:          {"kv", "Perigee.KVNamespace"},
 	bindD1:          {"d1", "Perigee.D1Database"},
+	bindDatabases:   {"databases", "Perigee.Databases"},
 	bindR2:          {"r2", "Perigee.R2Bucket"},
 	bindObject:      {"namespaces", "Perigee.DurableObjectNamespace"},
 	bindWorkflow:    {"workflows", "Perigee.Workflow"},

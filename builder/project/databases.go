@@ -42,6 +42,9 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 			byID[id] = name
 		}
 		d := m.SQL[name]
+		if d.Many {
+			return fmt.Errorf("d1_databases: %s is one database, but [sql.%s] in %s has many = true: remove the entry, or give the table another name and binding", d1.Binding, name, bundle.ManifestName)
+		}
 		d.Binding = cmp.Or(d.Binding, d1.Binding)
 		if p.hasOwnResourceIDs() {
 			d.ID = cmp.Or(d.ID, id)

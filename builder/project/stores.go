@@ -11,7 +11,12 @@ var storeBindings = map[*manifest.StoreKind]string{manifest.Bucket: bindKV, mani
 // bindStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
 func (p *Project) bindStores(bind func(kind, name, resource string)) {
 	for _, s := range manifest.Stores(p.Manifest) {
-		switch kind := storeBindings[s.Kind]; {
+		kind := storeBindings[s.Kind]
+		if s.Kind == manifest.SQL && p.Manifest.SQL[s.Name].Many {
+			kind = bindDatabases
+		}
+
+		switch {
 		case kind == "":
 		case s.Binding == "":
 			bind(kind, s.Name, s.Name)

@@ -127,6 +127,38 @@ declare namespace Perigee {
     withSession(constraintOrBookmark?: string | null): D1DatabaseSession;
   }
 
+  /** One database for each name. A name has 1 to 63 lower-case letters, digits, "-" and "_", and begins with a letter or digit. */
+  interface Databases {
+    /** Creates nothing. Its queries fail if the database does not exist, or lacks the given jurisdiction. */
+    get(name: string, options?: DatabaseOptions): D1Database;
+    /** Creates and migrates a database. **Check existed at a sign-up.** The error's code is "conflict" if the name has another jurisdiction. */
+    create(name: string, options?: DatabaseOptions): Promise<DatabaseInfo & { existed: boolean }>;
+    /** Returns null if there is no such database, also for an invalid name. */
+    info(name: string): Promise<DatabaseInfo | null>;
+    /** Returns a page, sorted by name. Pass its next as after. */
+    list(options?: { after?: string; limit?: number }): Promise<DatabaseList>;
+    /** Erases a database with its history. Returns false if there is none. */
+    delete(name: string): Promise<boolean>;
+    /** Returns a response that has the request run again where the database is, or null if it has been sent there. Call it before you read the body. */
+    replay(request: Request, name: string): Response | null;
+  }
+
+  interface DatabaseOptions {
+    jurisdiction?: 'eu' | 'fedramp' | null;
+  }
+
+  interface DatabaseInfo {
+    name: string;
+    jurisdiction?: 'eu' | 'fedramp';
+    /** In the format of RFC 3339. */
+    created: string;
+  }
+
+  interface DatabaseList {
+    databases: DatabaseInfo[];
+    next?: string;
+  }
+
   interface D1DatabaseSession extends Pick<D1Database, 'prepare' | 'batch' | 'exec'> {
     getBookmark(): string | null;
   }

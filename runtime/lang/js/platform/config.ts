@@ -52,7 +52,7 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'workflow' | 'queue' | 'service' | 'ratelimit' | 'domains' | 'analytics' | 'module' | 'json' | 'version' | 'secret' | 'hyperdrive' | 'unsupported';
+  type: 'assets' | 'kv' | 'd1' | 'databases' | 'r2' | 'object' | 'workflow' | 'queue' | 'service' | 'ratelimit' | 'domains' | 'analytics' | 'module' | 'json' | 'version' | 'secret' | 'hyperdrive' | 'unsupported';
   /** A bucket, a database, a class's key in the manifest, a Workflow, a function, a dataset, a module, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */

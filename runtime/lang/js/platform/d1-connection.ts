@@ -72,8 +72,8 @@ export class Connection {
   /** The connection that has the write lock. */
   #holder: NamedConnection | undefined;
 
-  constructor(database: string) {
-    this.#url = `http://${database}.sql.internal/run`;
+  constructor(url: string) {
+    this.#url = url;
   }
 
   /** Returns the connection of a new session. One that top-level code opens is shared like the binding, and gets none. */

@@ -92,7 +92,7 @@ class D1DatabaseSession {
   }
 }
 
-class D1Database {
+export class D1Database {
   readonly #connection: Connection;
   readonly #primary: D1DatabaseSession;
 
@@ -209,7 +209,7 @@ preparations.push(() => JSON.parse('{"results":[{"rows":[{"id":0}],"columns":[0]
 const connections = new Map<string, Connection>();
 
 bind('d1', ({ resource }) => {
-  if (!connections.has(resource)) connections.set(resource, new Connection(resource));
+  if (!connections.has(resource)) connections.set(resource, new Connection(`http://${resource}.sql.internal/run`));
   const database = new D1Database(connections.get(resource)!);
   preparations.push(() => database.prepare(''));
   return database;

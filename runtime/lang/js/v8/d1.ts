@@ -11,8 +11,8 @@ export class Connection {
   readonly #ofRun = new WeakMap<Run, Queued>();
   readonly #unattributed: Queued;
 
-  constructor(private readonly database: string) {
-    this.#unattributed = new Queued(database);
+  constructor(private readonly url: string) {
+    this.#unattributed = new Queued(url);
   }
 
   openSession(): NamedConnection | undefined {
@@ -33,7 +33,7 @@ export class Connection {
       return answer;
     }
 
-    if (!this.#ofRun.has(run)) this.#ofRun.set(run, new Queued(this.database));
+    if (!this.#ofRun.has(run)) this.#ofRun.set(run, new Queued(this.url));
     return this.#ofRun.get(run)!.send(...call);
   }
 }
