@@ -187,6 +187,8 @@ type Database struct {
 
 	Many         bool `toml:"many" json:"many,omitempty"`                   // there is one database for each tenant, and the other keys apply to each
 	MaxDatabases int  `toml:"max_databases" json:"max_databases,omitempty"` // limit of the number of tenants; 0 = DefaultMaxDatabases
+
+	RouteBy string `toml:"route_by" json:"route_by,omitempty"` // where a request names its tenant, to run beside that database: "subdomain", or a path such as "/teams/*"
 }
 
 // DefaultMaxDatabases is the default of Database.MaxDatabases.

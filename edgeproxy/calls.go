@@ -7,11 +7,15 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/placement/clientregion"
 )
 
 // contextForGuest lets the calls of a revision carry the client's region.
 func (meta *requestMeta) contextForGuest(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID) context.Context {
+	if meta.located {
+		ctx = reqctx.WithDatabase(ctx, fn.Name, meta.database)
+	}
 	if rev == fn.Live.ID && !manifest.MakesCalls(&fn.Live.Manifest) {
 		return ctx
 	}

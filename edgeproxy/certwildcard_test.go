@@ -72,7 +72,9 @@ func TestLabelsOfPreviewShareOneCertificateAndNameTheirSubdomain(t *testing.T) {
 	w := newPassWorld(t, newLocal(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, r.Header.Get(headerSubdomain))
 	}))
-	w.change(func(m *perigee.Manifest) { m.PreviewLabels, m.Routes, m.Placement.Residency = true, nil, []string{"fra"} })
+	w.change(func(m *perigee.Manifest) {
+		m.PreviewLabels, m.Routes, m.Placement.Residency = true, nil, []string{"fra"}
+	})
 
 	for _, label := range []string{"acme", "xn--bcher-kva", "a--b"} {
 		r := newRequest(t, "GET", "https://"+label+"--hello.fn.test/", nil)

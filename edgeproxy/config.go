@@ -59,6 +59,10 @@ type Config struct {
 	// CallFree supplies placement.Demand.CallFree for a request. It may be nil, and must not block.
 	CallFree func(fn *perigee.Function, r *http.Request) bool
 
+	// LocateDatabase finds a database such as tenants/acme, which a declaration of m with many = true has. It may be nil if
+	// no function has one.
+	LocateDatabase func(ctx context.Context, m *perigee.Manifest, database string) (DatabaseLocation, error)
+
 	// Vote returns this node's vote in the replica group of a function, or "". It travels with each forwarded request, and
 	// spares the primary a round trip to a majority. It may be nil, and must return within milliseconds.
 	Vote func(ctx context.Context, function string) string

@@ -64,6 +64,7 @@ func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, as
 	if r.TLS != nil {
 		v.meta.scheme = "https"
 	}
+	_, v.meta.subdomain = view.Desired.CutSubdomain(v.host)
 	v.setLiveFunction(view, fn)
 	if client, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
 		v.meta.clientIP = client.Addr().Unmap().String()
@@ -114,8 +115,10 @@ func (e *explanation) follow(from routingStep) {
 	case stepSingleInstance:
 		e.rank()
 		e.keepOnlyPrimary()
+	case stepDatabase:
+		e.routeToDatabase(d.database)
 	case stepKnownReplay:
-		if !e.replay(d.replay) {
+		if !e.replay(d.replay) && v.jurisdiction == "" {
 			v.regionSteering, v.mayRelaxSteering = placement.Steer{}, false
 			e.follow(d.step + 1)
 		}
@@ -160,9 +163,27 @@ func (e *explanation) indexOf(id perigee.NodeID) int {
 	return slices.IndexFunc(e.Candidates, func(c placement.Ranked) bool { return c.Node == id })
 }
 
+// routeToDatabase reports the nodes for a request in which route_by finds a database.
+func (e *explanation) routeToDatabase(database string) {
+	v := e.request
+	err := v.steerToDatabase(v.clientRequest.Context(), database)
+	e.rank()
+
+	switch {
+	case err != nil:
+		e.Candidates, e.Changes = []placement.Ranked{}, []string{}
+		e.Refusal = &placement.Refusal{Status: http.StatusServiceUnavailable, Cause: placement.CauseAllowedDown, Detail: err.Error()}
+	case v.meta.located:
+		for i := range e.Candidates {
+			e.Candidates[i].Reason = placement.ReasonDatabase
+		}
+		e.Changes = []string{"the request runs beside the database " + database + ": change route_by"}
+	}
+}
+
 // replay reports whether a node at the target of a remembered replay can take the request.
 func (e *explanation) replay(known rememberedReplay) bool {
-	if e.request.steerReplay(known.target, 0) != nil {
+	if e.request.steerReplay(e.request.clientRequest.Context(), known.target, 0) != nil {
 		return false
 	}
 	e.rank()

@@ -293,6 +293,8 @@ func (v *requestState) prepareReceipt(c *placement.Candidate) {
 	v.receipt.Reason, v.receipt.Hop, v.receipt.Fuel, v.receipt.Partial = string(c.Reason), 0, 0, false
 	if v.meta.replayedFrom != "" {
 		v.receipt.Reason = string(placement.ReasonReplay)
+	} else if v.meta.located {
+		v.receipt.Reason = string(placement.ReasonDatabase)
 	}
 	v.receipt.Start = StartCold
 	if c.Warm {

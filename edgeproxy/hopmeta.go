@@ -35,6 +35,8 @@ const (
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
 	headerHopLoggedIn        = "Perigee-Hop-Login"
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
+	headerHopDatabase        = "Perigee-Hop-Database"
+	headerHopLocated         = "Perigee-Hop-Located"
 	headerHopVote            = "Perigee-Hop-Vote"
 	headerHopBookmarks       = "Perigee-Hop-Bookmarks"
 	headerHopLateFaults      = "Perigee-Hop-Late"
@@ -75,6 +77,8 @@ type requestMeta struct {
 	authorized   bool           // sent by a user whose key covers the function
 	loggedIn     bool           // the gateway has checked the function's password
 	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
+	database     string         // the database for which the node was chosen, such as tenants/acme; "" = none
+	located      bool           // that database exists
 	subdomain    string         // see Desired.CutSubdomain; a worker derives it from the host
 }
 
@@ -169,6 +173,12 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
 	}
+	if m.database != "" {
+		set(headerHopDatabase, m.database)
+	}
+	if m.located {
+		set(headerHopLocated, "1")
+	}
 
 	delete(h, headerHopVote)
 	if m.vote != "" { // the entry node's vote spares the primary a round trip to confirm its leadership
@@ -243,6 +253,8 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.authorized = p.boolValue(headerHopAuthorized)
 	m.loggedIn = p.boolValue(headerHopLoggedIn)
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
+	m.database = p.singleValue(headerHopDatabase, false)
+	m.located = p.boolValue(headerHopLocated)
 
 	m.vote = p.singleValue(headerHopVote, false)
 	m.bookmarks = p.singleValue(headerHopBookmarks, false)
@@ -360,6 +372,9 @@ func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host
 	}
 	if f.replayedFrom != "" {
 		set(headerReplayedFrom, string(f.replayedFrom))
+	}
+	if f.database != "" {
+		set(headerDatabase, f.database)
 	}
 	if f.subdomain != "" {
 		set(headerSubdomain, f.subdomain)

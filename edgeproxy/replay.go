@@ -15,8 +15,8 @@ import (
 
 const (
 	// headerReplay is the response header with which a function has the request run again somewhere else. Its value is
-	// "primary" or "region=NAME". Only a guest can set it: the gateway strips it from requests, and package egress from the
-	// responses of origins.
+	// "primary", "region=NAME" or "database=DECLARATION/NAME". Only a guest can set it: the gateway strips it from requests,
+	// and package egress from the responses of origins.
 	headerReplay = "Perigee-Replay"
 	// headerReplayedFrom tells the function in which region the replay was asked for.
 	headerReplayedFrom = "Perigee-Replayed-From"
@@ -27,7 +27,7 @@ const (
 // errReplay ends an attempt whose response asked for a replay.
 var errReplay = errors.New("the function asked for a replay")
 
-// replayError says why a replay is impossible.
+// replayError says why a request cannot run where its function wants it to.
 type replayError struct{ response errorResponse }
 
 func (e *replayError) Error() string { return e.response.messageForAuthor() }
@@ -46,6 +46,12 @@ func (v *requestState) tryWithReplays(ctx context.Context, d *routingDecision) (
 	switch d.step {
 	case stepSingleInstance:
 		return v.tryPrimary(ctx)
+	case stepDatabase:
+		mayRemember = false // this step comes before stepKnownReplay
+		if err := v.steerToDatabase(ctx, d.database); err != nil {
+			return err
+		}
+		err = v.tryCandidates(ctx)
 	case stepKnownReplay:
 		err = v.tryRememberedReplay(ctx, v.rememberedReplays(), d.replay)
 	default:
@@ -70,7 +76,7 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 		v.response.discardHeaders()
 		v.resetReceipt()
 
-		if err = v.steerReplay(target, replays); err != nil {
+		if err = v.steerReplay(ctx, target, replays); err != nil {
 			return err
 		}
 		rule, ruleErr := v.checkReplayRule(ruleText)
@@ -89,7 +95,8 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 				expires: now.Add(rule.maxAge),
 			}, rule.selector, now)
 		}
-		if refusal, ok := errors.AsType[*placementRefusalError](err); ok && v.regionSteering.Mode == placement.SteerForce {
+		namesRegion := v.regionSteering.Mode == placement.SteerForce && v.jurisdiction == ""
+		if refusal, ok := errors.AsType[*placementRefusalError](err); ok && namesRegion {
 			return v.replayRefused(refusal.Refusal)
 		}
 	}
@@ -97,11 +104,12 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 }
 
 // tryRememberedReplay sends the request where the function has sent similar ones, and forgets that target unless it works.
-// If no node there takes the request, it is routed as usual, so that the function decides again.
+// If no node there takes the request, it is routed as usual, so that the function decides again, unless that would
+// take it out of a jurisdiction.
 func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *replayCache, known rememberedReplay) error {
-	err := v.steerReplay(known.target, 0)
+	v.meta.replayedFrom = known.from
+	err := v.steerReplay(ctx, known.target, 0)
 	if err == nil {
-		v.meta.replayedFrom = known.from
 		err = v.tryCandidates(ctx)
 	}
 
@@ -111,10 +119,11 @@ func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *repl
 	}
 
 	remembered.forget(known.key)
-	if _, refused := errors.AsType[*placementRefusalError](err); !refused {
+	if _, refused := errors.AsType[*placementRefusalError](err); !refused || v.jurisdiction != "" {
 		return err
 	}
-	v.meta.replayedFrom, v.regionSteering, v.mayRelaxSteering, v.attempts = "", placement.Steer{}, false, min(v.attempts, 1)
+	v.meta.replayedFrom, v.meta.database, v.meta.located = "", "", false
+	v.regionSteering, v.mayRelaxSteering, v.attempts = placement.Steer{}, false, min(v.attempts, 1)
 	return v.tryCandidates(ctx)
 }
 
@@ -146,7 +155,7 @@ func (v *requestState) checkReplayRule(text string) (*replayRule, error) {
 }
 
 // steerReplay directs the next attempt to the target of a replay, after earlier replays of the same request.
-func (v *requestState) steerReplay(target string, earlier int) error {
+func (v *requestState) steerReplay(ctx context.Context, target string, earlier int) error {
 	refuse := func(status int, why, remedy string) error {
 		return &replayError{errorResponse{
 			status:     status,
@@ -156,20 +165,37 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 		}}
 	}
 
+	database, isDatabase := strings.CutPrefix(target, "database=")
 	if earlier == maxReplays {
 		return refuse(http.StatusLoopDetected, fmt.Sprintf("the request was already replayed %d times", maxReplays), "Handle a request that has the header "+headerReplayedFrom+".")
 	}
 	if v.body.state() == bodyTooLargeToReplay {
-		return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("more than %d KiB of the request body were already sent to it", maxReplayBufferBytes>>10), "Send a smaller body, or let the function handle large ones where they arrive.")
+		remedy := "Send a smaller body, or let the function handle large ones where they arrive."
+		if isDatabase {
+			remedy = "Send it to a host or path that names the database, and set route_by in the database's table of perigee.toml."
+		}
+		return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("more than %d KiB of the request body were already sent to it", maxReplayBufferBytes>>10), remedy)
 	}
 
+	if isDatabase {
+		declaration, name, _ := strings.Cut(database, "/")
+		if !v.fn.Live.Manifest.SQL[declaration].Many || perigee.CheckTenantName(name) != nil {
+			return refuse(http.StatusBadGateway, "its header "+headerReplay+" names none of its databases", `Use "database=tenants/acme", where [sql.tenants] has many = true.`)
+		}
+		return v.steerToDatabase(ctx, strings.Clone(database))
+	}
+	if v.jurisdiction != "" {
+		return refuse(http.StatusBadGateway, "the request must stay in the jurisdiction of its database", "Ask for no other replay of this request.")
+	}
+
+	v.meta.database, v.meta.located = "", false
 	target, v.mayRelaxSteering = strings.ToLower(target), false
 	if place, ok := strings.CutPrefix(target, "region="); ok && perigee.CheckLabel(place) == nil {
 		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: place}
 		return nil
 	}
 	if target != "primary" {
-		return refuse(http.StatusBadGateway, "its header "+headerReplay+" is invalid", `Set it to "primary" or "region=NAME".`)
+		return refuse(http.StatusBadGateway, "its header "+headerReplay+" is invalid", `Set it to "primary", "region=NAME" or "database=DECLARATION/NAME".`)
 	}
 	if !v.fn.Live.Manifest.KeepsState() {
 		return refuse(http.StatusBadGateway, "it has no primary", `Declare a bucket, or use "region=NAME".`)

@@ -103,7 +103,7 @@ func (v *requestState) selectedValues(s replaySelector) (values []string) {
 	h := v.headersForFunction()
 	if s.header != "" {
 		first := v.meta
-		first.replayedFrom = ""
+		first.replayedFrom, first.database = "", ""
 		first.addGuestHeaders(h, v.proxy.cfg.Region, v.clientRequest.Host)
 		return h[s.header]
 	}

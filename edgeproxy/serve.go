@@ -56,7 +56,8 @@ type requestState struct {
 
 	cookieBookmarks *bookmark.Set // nil unless the response sets the cookies of reads_cookie
 
-	mayRelaxSteering bool // regionSteering becomes a preference if no node there can take the request
+	mayRelaxSteering bool   // see relaxSteering
+	jurisdiction     string // the group of regions to which the request's database confines it; "" = none
 
 	response            responseWriter
 	stallGuard          stallGuard

@@ -196,6 +196,8 @@ func (v *requestState) rewordRefusal(pr *errorResponse) {
 	case unavailable && len(v.view.Desired.Unset(&v.fn.Live.Manifest)) > 0:
 		pr.message, pr.responsibleRule = fmt.Sprintf("The function %q cannot start, because one of its secrets has no value.", v.fn.Name), ""
 		pr.remedy = "`perigee status` names the secret."
+	case v.jurisdiction != "":
+		*pr = v.jurisdictionError(refusal.Refusal)
 	case v.receiptLevel == ReceiptFull:
 	case unavailable:
 		pr.message = fmt.Sprintf("No node that may run %q can serve the request now.", v.fn.Name)

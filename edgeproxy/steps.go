@@ -20,6 +20,7 @@ const (
 	stepPublicFile                        // the gateway has the file; see manifest.GatewaysKeepFiles
 	stepCache                             // a miss continues with the next step
 	stepSingleInstance                    // only the primary may serve the request
+	stepDatabase                          // like stepRanking, in the region of the database that route_by finds
 	stepKnownReplay                       // like stepRanking, in the region to which the function has sent similar requests
 	stepRanking                           // package placement ranks the nodes, and orderCandidates has the last word
 
@@ -28,9 +29,10 @@ const (
 
 // routingDecision is the step that applies to a request, with what it has found.
 type routingDecision struct {
-	step   routingStep
-	file   *cache.Entry     // for stepPublicFile
-	replay rememberedReplay // for stepKnownReplay
+	step     routingStep
+	file     *cache.Entry     // for stepPublicFile
+	replay   rememberedReplay // for stepKnownReplay
+	database string           // for stepDatabase
 }
 
 // decide returns the first step that applies, beginning with from.
@@ -46,6 +48,9 @@ func (v *requestState) decide(from routingStep) (d routingDecision) {
 			applies = v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled
 		case stepSingleInstance:
 			applies = v.needsPrimary()
+		case stepDatabase:
+			d.database = v.routedDatabase()
+			applies = d.database != ""
 		case stepKnownReplay:
 			if v.mayRememberReplays() {
 				d.replay, applies = v.rememberedReplays().find(v)
@@ -65,7 +70,7 @@ func (v *requestState) rank(demand *placement.Demand, now time.Time, chance floa
 	if d.Refusal == nil || !v.mayRelaxSteering {
 		return d
 	}
-	v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerPrefer, false
+	v.relaxSteering()
 	demand.Steer = v.regionSteering
 	return v.rank(demand, now, chance)
 }

@@ -100,6 +100,7 @@ type Node struct {
 	proxy           *edgeproxy.Proxy
 	geoLocator      *geo.Locator
 
+	databaseLocator *databaseLocator
 	clientLatencies *clientLatencies
 	gatewayChooser  *gateways.Chooser
 	dns             *dns.Server // nil if the DNS server is disabled

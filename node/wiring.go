@@ -226,6 +226,8 @@ func (n *Node) initComponents() error {
 		return err
 	}
 	distancesMethod.Handle(mux, n.clientLatencies.serve)
+	n.databaseLocator = newDatabaseLocator(n)
+	locateMethod.Handle(mux, n.databaseLocator.serve)
 	if err := n.initGateway(); err != nil {
 		return err
 	}
@@ -460,6 +462,7 @@ func (n *Node) initGateway() error {
 		TicketKeys:         n.sessionTickets.ForHost,
 		Challenges:         n.certIssuer.Challenges,
 		Messages:           n.queue.AcceptKey, // queue messages from external senders, who present a key
+		LocateDatabase:     n.databaseLocator.locate,
 		PasswordDigest:     n.secrets.PasswordDigest,
 		MaxConns:           n.cfg.MaxConns,
 		MaxConnsPerIP:      n.cfg.MaxConnsPerIP,

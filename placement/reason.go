@@ -24,6 +24,7 @@ const (
 	ReasonHealthier     Reason = "healthier"
 	ReasonProbe         Reason = "probe"
 	ReasonReplay        Reason = "replay"
+	ReasonDatabase      Reason = "database"
 )
 
 // Reasons why a node is a replica.
@@ -93,6 +94,8 @@ func (r Reason) Text() string {
 		return "the request tests whether this node has recovered or is faster than expected"
 	case ReasonReplay:
 		return "the function asked for the request to run here"
+	case ReasonDatabase:
+		return "the request runs beside the database that route_by finds in it"
 	case ReasonPinned:
 		return "each pinned location needs a replica"
 	case ReasonKeptWarm:

@@ -67,10 +67,29 @@ func TestDatabasesAndMigrations(t *testing.T) {
 		"[sql.Main]":                                       "sql.Main",
 		"[sql.a]\nfile = 'x.db'\n[sql.b]\nfile = './x.db'": "has the same value",
 		"[sql.a]\nfunction = 'b'\nsize = '1GiB'":           "only the owner",
-		"[sql.a]\nmigrations = '../up'":                    "sql.a.migrations",
+		"[sql.a]\nroute_by = 'subdomain'":                  "needs many = true",
+		"[sql.a]\nmany = true\nroute_by = '/*/a'":          "ends in the name",
+		"sql.a = {many = true, route_by = '/*'}\nsql.b = {many = true, route_by = '/b/*'}": "sql.b.route_by",
+		"[sql.a]\nmigrations = '../up'": "sql.a.migrations",
 	} {
 		if _, _, err := describe(files{"perigee.toml": "name = 'shop'\nwasm = 'a.wasm'\n" + table, "a.wasm": "x"}.write(t)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", table, err)
 		}
+	}
+}
+
+func TestOnlyProgramsWithManyDatabasesGetTheirBinding(t *testing.T) {
+	const wrangler = `{"name": "shop", "main": "a.js", "d1_databases": [{"binding": "DB", "database_name": "main"}]}`
+	worker := files{"wrangler.json": wrangler, "a.js": "export default {}"}
+	for manifest, hasMany := range map[string]bool{"": false, "[sql.tenants]\nmany = true": true} {
+		_, text, err := describe(worker.with(files{"perigee.toml": manifest}).write(t))
+		if err != nil || strings.Contains(text, `"TENANTS": Perigee.Databases`) != hasMany || strings.Contains(text, "perigee-database") != hasMany {
+			t.Errorf("%q: the declarations or the script are wrong: %v", manifest, err)
+		}
+	}
+
+	_, _, err := describe(worker.with(files{"perigee.toml": "[sql.tenants]\nmany = true\nbinding = 'DB'"}).write(t))
+	if err == nil || !strings.Contains(err.Error(), "DB is one database") {
+		t.Errorf("a D1 database with many = true: %v", err)
 	}
 }

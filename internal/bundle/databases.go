@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -56,6 +57,7 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		databaseByFile[file] = name
 
 		c.checkTenants(key, d)
+		c.checkRouteBy(m, name)
 
 		// The remaining keys apply only to the function that owns the database.
 		if d.Function != "" {
@@ -93,6 +95,23 @@ func (c *manifestChecker) checkTenants(key string, d perigee.Database) {
 	}
 	if d.Reads == "local" {
 		c.addProblem(key+".reads", "a tenant's database has no local copies, because it moves to its users: remove this key")
+	}
+}
+
+// checkRouteBy checks the key route_by of a database.
+func (c *manifestChecker) checkRouteBy(m *perigee.Manifest, name string) {
+	key, d := "sql."+name+".route_by", m.SQL[name]
+	routesToo := func(other string) bool { return other < name && m.SQL[other].RouteBy != "" }
+	switch {
+	case d.RouteBy == "":
+	case !d.Many:
+		c.addProblem(key, "this key needs many = true: add that, or remove it")
+	case m.Isolation == "single":
+		c.addProblem(key, `with isolation = "single", all requests run at the function's primary: remove one of the two keys`)
+	case slices.ContainsFunc(slices.Collect(maps.Keys(m.SQL)), routesToo):
+		c.addProblem(key, "a request runs beside only one database: keep this key in one table")
+	default:
+		c.addIfError(key, manifest.CheckRouteBy(d.RouteBy))
 	}
 }
 

@@ -26,7 +26,7 @@ var manifestKeyLevels = []struct {
 
 func hasTenantKeys(m *perigee.Manifest) bool {
 	for _, d := range m.SQL {
-		if d.Many || d.MaxDatabases != 0 {
+		if d.Many || d.MaxDatabases != 0 || d.RouteBy != "" {
 			return true
 		}
 	}

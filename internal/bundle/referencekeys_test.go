@@ -118,6 +118,7 @@ var referenceSections = []referenceSection{
 			{"migrations_table", "The table that records them. The default is `d1_migrations`.", ""},
 			{"many", "There is [one database for each tenant](sql-api.md#tenants), and the other keys apply to each. It cannot be changed later, or combined with sharing or `reads = \"local\"`.", ""},
 			{"max_databases", "The limit of their number. The default is 10,000.", "1 to 1,000,000"},
+			{"route_by", "Runs each request [beside the database](../deploy/placement.md#replays) that it names, and never outside its jurisdiction.", "`\"subdomain\"`, or a path such as `\"/teams/*\"`"},
 			{"allowed_functions", "The other functions that may [use the database](../data/storage.md#sharing-a-store). `*` is a wildcard.", ""},
 			{"function", "The function that owns the database, if it is another one.", ""},
 			{"id", "Wrangler's `database_id`. Only one function may own a database with this ID.", ""},

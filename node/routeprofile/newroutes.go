@@ -18,7 +18,7 @@ import (
 // startsAtPrimary reports whether a request whose route is not learned probably makes several queries at the primary.
 func (s *Service) startsAtPrimary(t *routeTable, fn *perigee.Function, method, urlPath string, class placement.RouteClass) bool {
 	m := &fn.Live.Manifest
-	if !manifest.HasStorage(m) {
+	if !manifest.HasStorage(m) || m.HasTenants() { // a tenant's request would only be replayed from there
 		return false
 	}
 

@@ -37,6 +37,13 @@ func TestNewWritesAndSomeNewPagesStartAtThePrimary(t *testing.T) {
 	}
 }
 
+func TestNewWritesOfAFunctionWithTenantsStartNearTheClient(t *testing.T) {
+	m := perigee.Manifest{SQL: map[string]perigee.Database{"tenants": {Many: true}}}
+	if runsAtPrimary(m, noProfile, "POST /notes", true, "syd") {
+		t.Error("the write runs at the primary")
+	}
+}
+
 func TestAdvanceReplicaLeavesNewPagesToThePrimary(t *testing.T) {
 	for _, c := range []struct {
 		reads, knownGoesTo, request string

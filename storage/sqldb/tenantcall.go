@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb/locality"
@@ -58,6 +59,11 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 	}
 
 	attempt := func(p tenant.Place) error {
+		if err := c.checkPlacement(ctx, p); err != nil {
+			r, answered = failure(err), false
+			return nil
+		}
+
 		if head.Write {
 			link.place.Store(&p)
 		}
@@ -94,6 +100,19 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 		return failure(sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)), false
 	}
 	return failure(tenant.AsError(err)), false
+}
+
+// checkPlacement refuses a request that a gateway has placed for an erased database of the same name, and so outside the
+// jurisdiction of this one.
+func (c *Conn) checkPlacement(ctx context.Context, p tenant.Place) *sqlapi.Error {
+	t := c.tenant.tenants
+	if t == nil || p.Jurisdiction == "" || !reqctx.IsPlacedFor(ctx, c.key.Function, t.name+"/"+p.Name) {
+		return nil
+	}
+	if c.service.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction()) == nil {
+		return nil
+	}
+	return sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "the database %s has been created again with the jurisdiction %q, and this request runs outside it: repeat the request in a few seconds", c.tenant.target, p.Jurisdiction)
 }
 
 // routeMigrated is tenant.Service.Route for a call that needs the link's migrations. It sets head.Schema for each attempt, after

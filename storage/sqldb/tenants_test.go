@@ -210,6 +210,20 @@ func TestJurisdictionKeepsRowsOffOtherDisks(t *testing.T) {
 	})
 }
 
+func TestRequestPlacedForAnErasedTenantCannotUseOneWithAJurisdiction(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		outside, inside := w.app("iad-2", firstSQL), w.app("fra-1", firstSQL)
+		outside.placedFor, inside.placedFor = "tenants/acme", "tenants/acme"
+		inside.catalog("PUT", "/acme", "201 ")
+		outside.expect("acme", "SELECT * FROM t", "[]")
+
+		inside.catalog("DELETE", "/acme", "200 ")
+		inside.catalog("PUT", "/acme?jurisdiction=eu", "201 ")
+		outside.expect("acme", "INSERT INTO t VALUES (1)", "unavailable: the database tenants/acme has been created again")
+		inside.expect("acme", "SELECT * FROM t", "[]")
+	})
+}
+
 // keepWriting inserts distinct numbers from some nodes, and checks the database once disturb has returned.
 func (w *tenantWorld) keepWriting(from []perigee.NodeID, mayFail bool, disturb func()) {
 	var writers sync.WaitGroup

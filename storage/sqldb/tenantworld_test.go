@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
@@ -168,6 +169,7 @@ type app struct {
 	transport *Transport
 	region    perigee.Region
 	guest     *scope.Scope
+	placedFor string // the database beside which a gateway has placed the requests
 }
 
 func (w *tenantWorld) app(on perigee.NodeID, migrations ...string) *app {
@@ -192,6 +194,7 @@ func (a *app) do(method, url, body string) string {
 	}
 
 	ctx := group.WithSession(scope.With(a.t.Context(), guest), sites.Name, placement.StateCaller{Region: a.region}, false)
+	ctx = reqctx.WithDatabase(ctx, sites.Name, a.placedFor)
 	resp, err := a.transport.RoundTrip(httptest.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	if err != nil {
 		return err.Error()
