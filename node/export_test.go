@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 )
 
@@ -92,3 +93,6 @@ func (n *Node) DNSAddr() string {
 	}
 	return n.dns.Addr()
 }
+
+// SQLOf returns a node's SQL service.
+func SQLOf(n *Node) *sqldb.Service { return n.sql }

@@ -1,0 +1,50 @@
+package node_test
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/node"
+)
+
+func TestCommandsKeepTheCatalogOfTenantsConsistent(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "fra")
+	ctx, n, client := t.Context(), f.Member("fra-1").Node(), dialAdmin(t, f, "fra-1", f.Operator().Key).Client
+	sites := pack(t, "sites", nil, perigee.Policy{})
+	sites.SQL = map[string]perigee.Database{"tenants": {Many: true}}
+	deploy(t, f, sites)
+
+	acme := &storesFixture{T: t, db: sqltool.Database{Client: client, Function: "sites", Name: "tenants/acme"}}
+	catalog := &storesFixture{T: t, db: sqltool.Database{Client: client, Function: "sites", Name: "tenants"}}
+	eventually(t, time.Minute, "the creation", func() error {
+		_, _, err := node.SQLOf(n).Tenants(n.View().Desired.Functions["sites"].Live, "tenants").Create(ctx, "acme", "")
+		return err
+	})
+	acme.awaitQuery("CREATE TABLE t AS SELECT 'tea' AS v; SELECT v FROM t", "[[tea]]")
+
+	if _, err := catalog.query("DELETE FROM _perigee_tenants"); err == nil || !strings.Contains(err.Error(), "name one") {
+		t.Errorf("a statement in the catalog: %v", err)
+	}
+	for _, command := range []string{"delete", "import", "drop"} {
+		_, err := client.Objects(ctx, "POST", []string{"sites", "sql-tenants", command}, url.Values{"object": {"acme"}}, nil)
+		if err == nil || !strings.Contains(err.Error(), "holds the databases of tenants") {
+			t.Errorf("objects %s: %v", command, err)
+		}
+	}
+
+	t.Log("the deletion of an unused catalog takes its databases along")
+	deploy(t, f, pack(t, "sites", nil, perigee.Policy{}))
+	eventually(t, time.Minute, "the deletion", func() error { return catalog.db.Delete(ctx) })
+	eventually(t, time.Minute, "nothing is left", func() error {
+		if all, err := client.State(ctx, "sites"); err != nil || len(all.All()) > 0 {
+			return fmt.Errorf("%+v, %v", all, err)
+		}
+		return nil
+	})
+}
