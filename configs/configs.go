@@ -99,9 +99,10 @@ type Node struct {
 	Cache    perigee.Bytes `toml:"cache"`    // size of the response cache; 0 = off
 	Compress bool          `toml:"compress"` // compress responses with zstd, br or gzip
 
-	LogLevel  string `toml:"log_level"`  // "debug", "info", "warn" or "error"
-	LogFormat string `toml:"log_format"` // "text" or "json"
-	AccessLog string `toml:"access_log"` // file; "" = none, "-" = standard output
+	LogLevel  string        `toml:"log_level"`  // "debug", "info", "warn" or "error"
+	LogFormat string        `toml:"log_format"` // "text" or "json"
+	LogSize   perigee.Bytes `toml:"log_size"`   // of the kept logs and requests; 0 = off
+	AccessLog string        `toml:"access_log"` // file; "" = none, "-" = standard output
 }
 
 // Default returns the settings of an empty file.
@@ -143,6 +144,7 @@ func Default() Node {
 		Compress:            true,
 		LogLevel:            "info",
 		LogFormat:           "text",
+		LogSize:             512 * perigee.MiB,
 		Containers:          Containers{MaxImage: 10 * perigee.GiB},
 	}
 }
@@ -239,6 +241,9 @@ func (n Node) Check() error {
 	}
 	if n.Cache != 0 && n.Cache < perigee.MiB {
 		ps.Add("cache", `%s is too small: use at least "1MiB", or "0B" to disable the cache`, n.Cache)
+	}
+	if n.LogSize != 0 && n.LogSize < perigee.MiB {
+		ps.Add("log_size", `%s is too small: use at least "1MiB", or "0B" to keep nothing`, n.LogSize)
 	}
 	if n.MinBodyRate < 0 {
 		ps.Add("min_body_rate", `%s is negative: use "0B" to disable the check`, n.MinBodyRate)

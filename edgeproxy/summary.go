@@ -44,13 +44,14 @@ type RequestSummary struct {
 
 	Within string // the group of regions that the summary must not leave, for a Durable Object with a jurisdiction
 
-	breakdown breakdown
+	StoredTiming string // the result of Timing, for a summary that was read from a file
+	breakdown    breakdown
 }
 
 // Timing returns the parts of the request's duration, in the format of HeaderTiming.
 func (s *RequestSummary) Timing() string {
 	if s.breakdown == (breakdown{}) {
-		return ""
+		return s.StoredTiming
 	}
 	return timeline.Encode(s.breakdown.parts(s.Duration))
 }
@@ -64,6 +65,9 @@ type RequestFailure struct {
 	Rule      string // the responsible setting, if any
 	Remedy    string
 }
+
+// CanonicalHost converts the value of a Host header to the form of RequestSummary.Host.
+func CanonicalHost(header string) string { return canonicalHost(header) }
 
 // maxSummaryTextBytes limits each client-supplied value in a RequestSummary.
 const maxSummaryTextBytes = 256

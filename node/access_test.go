@@ -85,6 +85,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/traffic", request: "GET /v1/traffic?function=shop", needs: deployKey},
 	{route: "GET /v1/requests", request: "GET /v1/requests?last=10", needs: deployKey, filtered: true},
 	{route: "GET /v1/requests", request: "GET /v1/requests?last=10&function=shop", needs: deployKey, resident: true},
+	{route: "POST /v1/erase-logs", request: "POST /v1/erase-logs?function=shop&host=none.example", needs: deployKey},
 	{route: "GET /v1/history", needs: placementKey, filtered: true},
 	{route: "GET /v1/history", request: "GET /v1/history?function=shop", needs: placementKey},
 	{route: "GET /v1/functions/{function}/hints", request: "GET /v1/functions/shop/hints", needs: deployKey},

@@ -71,6 +71,7 @@ type Config struct {
 	TraceEndpoint   string         // URL of an OpenTelemetry collector; "" = off
 	TraceSample     float64        // fraction of untraced requests that start a sampled trace, 0 to 1
 	CacheSize       int64          // response cache size in bytes; default: set by edgeproxy; negative = off
+	LogSize         int64          // bytes of kept logs and requests; default 512 MiB; negative = off
 	NoCompression   bool           // disables response compression
 	ACME            acme.Config    // public CA for web certificates; without a Directory, the cluster's CA is used
 	DomainResolvers []string       // "HOST:PORT" of the resolvers that check customers' domains; default: their name servers

@@ -12,6 +12,7 @@ func (c *Config) publicSettings() map[string]any {
 		"max_connections_per_ip": c.MaxConnsPerIP,
 		"min_body_rate":          c.MinBodyRate,
 		"cache":                  c.CacheSize,
+		"log_size":               c.LogSize,
 		"compress":               !c.NoCompression,
 		"http3":                  !c.DisableHTTP3,
 		"redirect_http":          c.RedirectHTTP,

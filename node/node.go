@@ -140,6 +140,7 @@ type Node struct {
 	budgets       *billing.Budgets
 	logBuffer     *logs.Lines
 	logs          *logs.Logs
+	archive       *traffic.Archive
 	traffic       *traffic.Service
 	routeProfiles *routeprofile.Service
 	corruptFiles  atomic.Int32 // number of corrupt files found since startup

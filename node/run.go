@@ -87,6 +87,7 @@ func (n *Node) Run(ctx context.Context) error {
 	})
 	geo := start("geo", n.geoLocator.Run)
 	traffic := start("traffic", n.traffic.Run)
+	defer stopComponents([]runningComponent{start("archive", n.archive.Run)}) // after everything that runs guests
 	issue := start("issuer", n.certIssuer.Run)
 	state := start("state", n.groups.Run)
 

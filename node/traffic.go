@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"log/slog"
 	"net/http"
 
@@ -11,9 +12,24 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
+const defaultLogSize = 512 << 20
+
 // initTraffic sets up the recording of requests, with its metrics and control routes.
 func (n *Node) initTraffic(mux *http.ServeMux) {
+	n.archive = traffic.NewArchive(traffic.ArchiveConfig{
+		Dir:        n.cfg.Dir.Path("logs"),
+		MaxBytes:   cmp.Or(n.cfg.LogSize, defaultLogSize),
+		Self:       n.Claims(),
+		View:       n.View,
+		Clock:      n.gossip.ClusterTime(),
+		Room:       n.roomForLogs,
+		HandedOver: n.handedOver.Load,
+		Logger:     n.log,
+	})
+	n.logBuffer.Archive.Store(n.archive)
+
 	recorder := traffic.NewRecorder()
+	recorder.Archive = n.archive
 	n.recorder = recorder
 	n.observeRequest = recorder.Observe
 	n.metricsRegistry.MustRegister(recorder.Collector(n.Claims().Region))
@@ -29,6 +45,8 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 		Upgrading: n.upgrade.overlapsPredecessor,
 		Logger:    n.log,
 		Clock:     n.gossip.ClusterTime(),
+
+		ForgetLines: n.logBuffer.Forget,
 	})
 	n.traffic.Handle(mux)
 }

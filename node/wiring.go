@@ -420,6 +420,7 @@ func (n *Node) initGateway() error {
 	me := n.Claims()
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	local.ObjectCrashed = n.logBuffer.CrashedWithin
+	local.Requests = n.logBuffer
 	local.CrashedInTrace = n.logBuffer.CrashedInTrace
 	n.objects.SetRunner(local)
 

@@ -76,6 +76,7 @@ type Line struct {
 	Text     string
 	Within   string // the group of regions that the line must not leave, if it comes from a Durable Object with a jurisdiction
 	Trace    string // trace ID, or "" unless the request is sampled
+	Host     string // the request's host, which the receiver of the line adds
 }
 
 // revision is a loaded revision. It is asleep while its compiled code is not mapped.
@@ -456,6 +457,6 @@ func (r *Runtime) lineReceiver(rev *revision, within string) func(abi.Line) {
 		return nil
 	}
 	return func(l abi.Line) {
-		r.config.Lines(Line{l.Time, l.Level, rev.function, rev.id, l.Request, l.Text, within, l.Trace})
+		r.config.Lines(Line{l.Time, l.Level, rev.function, rev.id, l.Request, l.Text, within, l.Trace, ""})
 	}
 }

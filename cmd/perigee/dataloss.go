@@ -21,6 +21,7 @@ var destructiveCommands = map[string]string{
 	"context rm":           "the key of a saved login",
 	"deploy":               "data that the revision drops or expires",
 	"domain rm":            "the certificates of the domains, which are no longer served",
+	"erase-logs":           "log lines and the records of requests",
 	"node rm":              "code that only the node may run, and with --lose-state any state that depends on it",
 	"objects drop":         "all objects of a class",
 	"objects rm":           "an object's storage and alarm",

@@ -12,54 +12,76 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 )
 
 func newLogs(t *clusterTarget) *cobra.Command {
 	var q admin.LogsQuery
-	var since, on string
+	var search searchFlags
 	c := &cobra.Command{
 		Use:   "logs FUNCTION",
-		Short: "Show a function's logs from all nodes",
-		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
+		Short: "Show or search a function's logs from all nodes",
+		Long: "Logs prints the latest matching lines of the last seven days, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
 			"ID, which also appears in the Perigee-Receipt response header. To keep logs for longer, see\n" +
 			"`perigee help log-shipping`.",
-		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			now := time.Now()
-			start, err := parseTimeBound(since, now)
-			if err != nil {
-				return usageErrorf("--since: %w", err)
+		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1\n  perigee logs hello --host acme.example.com --text timeout",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.Last < 1 || q.Last > admin.MaxLastLines {
+				return usageErrorf("--last: expected 1 to %d lines", admin.MaxLastLines)
 			}
-
-			p, err := t.clientForLogs(cmd.Context(), args[0])
-			if err != nil {
+			if cmd.Flags().Changed("id") {
+				if search.Request, err = traffic.ParseID(search.Request); err != nil {
+					return usageErrorf("--id: %v", err)
+				}
+			}
+			if err := search.parse(time.Now()); err != nil {
 				return err
 			}
-			if since != "" && !start.Equal(now) { // an age of zero means all lines
-				s, err := p.Status(cmd.Context()) // use the cluster's clock, which may differ from ours
-				if err != nil {
-					return err
-				}
-				q.Since, _ = parseTimeBound(since, s.Now.Time().Local()) // the text is valid
+			if q.Follow && !search.Until.IsZero() {
+				return usageErrorf("--follow cannot be combined with --until")
 			}
-
-			q.Node = perigee.NodeID(on)
-			err = p.Logs(cmd.Context(), args[0], q, func(e admin.LogEvent) error {
-				return printLogEvent(cmd.OutOrStdout(), cmd.ErrOrStderr(), &e, t.jsonOutput)
-			})
-			if q.Follow && cmd.Context().Err() != nil {
-				return nil // Ctrl-C is the normal way to stop following
-			}
-			return err
+			return printLogs(cmd, t, args[0], q, &search)
 		},
 	}
 
 	f := c.Flags()
 	f.BoolVarP(&q.Follow, "follow", "f", false, "stream new lines until interrupted")
-	f.StringVar(&since, "since", "", "show only lines at or after this `TIME`, or of this age, like 10m")
-	f.StringVar(&on, "node", "", "show only lines from the node with this `ID`")
+	search.register(f, "lines", "")
+	f.StringVar(&search.Request, "id", "", "show only lines of the request with this `ID`")
+	f.StringVar((*string)(&q.Node), "node", "", "show only lines from the node with this `ID`")
+	f.IntVarP(&q.Last, "last", "n", admin.DefaultLastLines, "begin with the last `N` matching lines, up to 5000")
 	return c
+}
+
+func printLogs(cmd *cobra.Command, t *clusterTarget, function string, q admin.LogsQuery, search *searchFlags) error {
+	ctx, notes := cmd.Context(), cmd.ErrOrStderr()
+	p, err := t.clientForLogs(ctx, function)
+	if err != nil {
+		return err
+	}
+	if err := search.useClusterClock(ctx, p); err != nil {
+		return err
+	}
+
+	q.Search = search.Search
+	err = p.Logs(ctx, function, q, func(e admin.LogEvent) error {
+		switch {
+		case e.Line != nil:
+			if err := search.checkAnswered(cmd.Flags().Changed("last")); err != nil {
+				return err
+			}
+		case e.Kept != nil:
+			search.note(notes, e.Node, e.Kept)
+		case e.CaughtUp && !q.Follow && !t.jsonOutput:
+			search.printOldest(notes, "logs")
+		}
+		return printLogEvent(cmd.OutOrStdout(), notes, &e, t.jsonOutput)
+	})
+	if q.Follow && ctx.Err() != nil {
+		return nil // Ctrl-C is the normal way to stop following
+	}
+	return err
 }
 
 // clientForLogs is like clientInsideResidency, but prefers a node in the jurisdiction of the function's Durable Objects.
@@ -89,7 +111,7 @@ func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err er
 	case e.Missed > 0 && e.Node != "":
 		_, err = fmt.Fprintf(notes, "%s: %d lines were dropped: this reader was too slow\n", e.Node, e.Missed)
 	case e.Missed > 0:
-		_, err = fmt.Fprintf(notes, "%d older lines are not shown: use --since or --node\n", e.Missed)
+		_, err = fmt.Fprintln(notes, "older lines are not shown: use --until, --last or a filter")
 	case e.Omitted != "":
 		_, err = fmt.Fprintf(notes, "%s: %s\n", e.Node, e.Omitted)
 	case e.Error != "":

@@ -109,7 +109,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 
 	add("Develop", newNewCommand(t), newDev(t), newCheck(t), newBuild(t), newTypes(t))
 	add("Release", newDeploy(t), newPreview(t), newSplit(t), newPromote(t), newRollback(t), newRunCommand(t), newSecret(t), newDomain(t), newRmCommand(t))
-	add("Inspect", newLsCommand(t), newShowCommand(t), newInvoke(t), newLogs(t), newTail(t), newStatus(t), newHistory(t), newDashboard(t), newDebug(t))
+	add("Inspect", newLsCommand(t), newShowCommand(t), newInvoke(t), newLogs(t), newTail(t), newEraseLogs(t), newStatus(t), newHistory(t), newDashboard(t), newDebug(t))
 	add("Data", newState(t), newSQL(t), newBlob(t), newObjects(t), newWorkflow(t), newQueue(t), newCron(t), newTrigger(t), newCache(t))
 	add("Placement", newPlan(t), newPlacement(t), newExplain(t), newWhatIf(t), newRegion(t))
 	add("Costs", newUsage(t), newBill(t), newBudget(t))

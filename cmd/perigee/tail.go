@@ -21,28 +21,30 @@ import (
 )
 
 // tailFilterFlags select requests, so they cannot be combined with --id.
-var tailFilterFlags = []string{"status", "method", "path", "region", "node", "min-duration", "last", "no-follow"}
+var tailFilterFlags = []string{"status", "method", "path", "region", "node", "min-duration", "last", "no-follow", "since", "until", "host", "text"}
 
-// defaultLastRequests is the number of requests that --no-follow prints without --last.
+// defaultLastRequests is the number of requests that --no-follow or a period prints without --last.
 const defaultLastRequests = 100
 
 func newTail(t *clusterTarget) *cobra.Command {
 	var q admin.TailQuery
+	var search searchFlags
 	var id string
 	var noFollow bool
 	c := &cobra.Command{
 		Use:   "tail [FUNCTION]",
-		Short: "Stream requests from all nodes, or look one up by its ID",
+		Short: "Stream or search requests from all nodes, or look one up by its ID",
 		Long: "Tail prints a line for each request as it finishes, until you press Ctrl-C. A line has the time, the request\n" +
-			"ID, the function and its revision, the entry and execution regions, the status, the duration, the method and\n" +
-			"the path. For a request that was refused or failed, it ends with the reason.\n\n" +
-			"Nodes keep recent requests in memory, and slow or failed ones longer. --last begins with those requests,\n" +
-			"and --id explains one of them: where its time went, and what the function printed. The ID is in the\n" +
-			"Perigee-Receipt response header.\n\n" +
+			"ID, the function and its revision, the entry and execution regions, the status, the duration, the method,\n" +
+			"the host and the path. For a request that was refused or failed, it ends with the reason.\n\n" +
+			"Nodes keep recent requests in memory, and slow or failed ones for seven days. --last and --since begin with\n" +
+			"those requests, and --id explains one of them: where its time went, and what the function printed. The ID is\n" +
+			"in the Perigee-Receipt response header.\n\n" +
 			"You see only the functions that your key may deploy. With --json, each request is one line of JSON, and\n" +
 			"notices go to standard error.",
 		Example: "  perigee tail\n  perigee tail shop --status 5xx,429 --region syd\n  perigee tail shop --path '/api/*/orders' --min-duration 500ms\n" +
-			"  perigee tail --status error --last 20 --no-follow\n  perigee tail --id c41f0a9e7b2d5863",
+			"  perigee tail --status error --last 20 --no-follow\n  perigee tail --host acme.example.com --since 1d --until 8h\n" +
+			"  perigee tail --id c41f0a9e7b2d5863",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				q.Function = args[0]
@@ -51,11 +53,14 @@ func newTail(t *clusterTarget) *cobra.Command {
 				return lookUpRequest(cmd, t, q.Function, id)
 			}
 
-			q.Follow = !noFollow
-			if noFollow && !cmd.Flags().Changed("last") {
+			if err := search.parse(time.Now()); err != nil {
+				return err
+			}
+			q.Follow = !noFollow && search.until == ""
+			if (!q.Follow || search.since != "") && !cmd.Flags().Changed("last") {
 				q.Last = defaultLastRequests
 			}
-			return tailRequests(cmd, t, q)
+			return tailRequests(cmd, t, q, &search)
 		},
 	}
 
@@ -66,9 +71,10 @@ func newTail(t *clusterTarget) *cobra.Command {
 	f.Var((*regionFlag)(&q.Region), "region", "show only requests that entered or ran in this `REGION`")
 	f.StringVar((*string)(&q.Node), "node", "", "show only requests that entered at the node with this `ID`")
 	f.DurationVar(&q.MinDuration, "min-duration", 0, "show only requests that took at least this `DURATION`, like 500ms")
+	search.register(f, "requests", " in the path or the reason")
 	f.IntVarP(&q.Last, "last", "n", 0, "begin with the last `N` matching requests, up to 1000")
 	f.BoolVar(&noFollow, "no-follow", false, "print recent requests and exit; --last defaults to 100")
-	f.StringVar(&id, "id", "", "explain the recent request with this `ID`")
+	f.StringVar(&id, "id", "", "explain the request with this `ID`")
 	return c
 }
 
@@ -80,7 +86,7 @@ func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*
 	return t.clientForLogs(cmd.Context(), function)
 }
 
-func tailRequests(cmd *cobra.Command, t *clusterTarget, q admin.TailQuery) error {
+func tailRequests(cmd *cobra.Command, t *clusterTarget, q admin.TailQuery, search *searchFlags) error {
 	if _, err := traffic.NewFilter(q); err != nil {
 		return usageErrorf("%v", err)
 	}
@@ -88,12 +94,32 @@ func tailRequests(cmd *cobra.Command, t *clusterTarget, q admin.TailQuery) error
 	if err != nil {
 		return err
 	}
+	if err := search.useClusterClock(cmd.Context(), p); err != nil {
+		return err
+	}
+	q.Search = search.Search
+
 	out, notes := cmd.OutOrStdout(), cmd.ErrOrStderr()
 	encoder := json.NewEncoder(out)
 	encoder.SetEscapeHTML(false)
 	printed := 0
 	err = p.Tail(cmd.Context(), q, func(e admin.TailEvent) (err error) {
+		if err := search.checkAnswered(search.since != ""); err != nil && e.Request != nil {
+			return err
+		}
+		if e.CaughtUp && q.Last > 0 {
+			search.printOldest(notes, "failed and slow requests")
+			if printed == q.Last && !cmd.Flags().Changed("last") {
+				fmt.Fprintf(notes, "only the last %d requests are shown: use --until, --last or a filter\n", printed)
+			}
+		}
+
 		switch {
+		case e.Kept != nil:
+			search.answered = true
+			if q.Last > 0 {
+				search.note(notes, e.Node, e.Kept)
+			}
 		case e.Request != nil && t.jsonOutput:
 			printed++
 			err = encoder.Encode(e.Request)
@@ -137,7 +163,7 @@ func formatRequestLine(r *admin.Request) string {
 	if r.Revision != "" {
 		function += "@" + string(r.Revision)
 	}
-	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format(milliLayout), r.ID, function, display.RequestOutcome(r))
+	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format(milliLayout), r.ID, function, display.RequestOutcome(r, true))
 }
 
 // requestReport is the output of `perigee tail --id`.
@@ -179,14 +205,16 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 		for _, n := range found.Missing {
 			printTailNotice(cmd.ErrOrStderr(), &admin.TailEvent{Node: n.Node, Error: n.Missing})
 		}
-		return fmt.Errorf("request %s was not found: nodes keep only recent requests, until they restart, and your key must be allowed to deploy the function", id)
+		return fmt.Errorf("request %s was not found: nodes keep failed and slow requests for seven days and others only briefly, and your key must be allowed to deploy the function", id)
 	case function != "" && found.Request.Function != function:
 		return fmt.Errorf("request %s did not go to %s: run `perigee tail --id %[1]s` without the function", id, function)
 	}
 
 	report := requestReport{Request: found.Request, Events: found.Events}
 	if report.Node != "" && !report.CacheHit {
-		q := admin.LogsQuery{Node: report.Node, Since: report.Time.Add(-time.Minute)} // the clocks of the two nodes may differ
+		q := admin.LogsQuery{Node: report.Node, Last: admin.MaxLastLines}
+		q.Request = id
+		q.Since = report.Time.Add(-time.Minute) // the clocks of the two nodes may differ
 		if slices.ContainsFunc(report.Events, func(e *admin.Request) bool { return e.Node != report.Node }) {
 			q.Node = ""
 		}

@@ -272,6 +272,7 @@ type LogEvent struct {
 	Error    string         `json:"error,omitempty"`     // why the node's logs are unavailable
 	CaughtUp bool           `json:"caught_up,omitempty"` // all buffered lines have been sent
 	Omitted  string         `json:"omitted,omitempty"`   // says that a jurisdiction keeps some of the node's lines from the queried node
+	Kept     *Kept          `json:"kept,omitempty"`      // precedes the node's lines
 }
 
 // LogLine is a line of guest output or the reason a request failed. It is safe to print to a terminal.
@@ -281,6 +282,7 @@ type LogLine struct {
 	Region   perigee.Region     `json:"region"`
 	Function string             `json:"function"`
 	Revision perigee.RevisionID `json:"revision"`
+	Host     string             `json:"host,omitempty"`    // of the request; "" unless that ran on the same node
 	Request  string             `json:"request,omitempty"` // request ID, as in the Perigee-Receipt header; "" during guest startup
 	Trace    string             `json:"trace,omitempty"`   // trace ID; "" unless the request is sampled
 	Level    string             `json:"level"`             // DEBUG, INFO, WARN or ERROR

@@ -14,7 +14,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/bundle"
@@ -282,9 +281,16 @@ const MaxLogEvent = 64 << 10
 
 func (e LogEvent) isCaughtUp() bool { return e.CaughtUp }
 
+// Limits of LogsQuery.Last.
+const (
+	DefaultLastLines = 1000
+	MaxLastLines     = 5000
+)
+
 // LogsQuery selects log lines.
 type LogsQuery struct {
-	Since  time.Time      // zero = all buffered lines
+	Search
+	Last   int            // begin with up to this many of the latest lines; 0 = DefaultLastLines
 	Node   perigee.NodeID // "" = all nodes
 	Follow bool           // stream new lines until the context is canceled
 }
@@ -293,8 +299,9 @@ type LogsQuery struct {
 // stops and returns it.
 func (c *Client) Logs(ctx context.Context, function string, q LogsQuery, event func(LogEvent) error) error {
 	v := url.Values{}
-	if !q.Since.IsZero() {
-		v.Set("since", strconv.FormatInt(q.Since.UnixNano(), 10))
+	q.AddTo(v)
+	if q.Last != 0 {
+		v.Set("last", strconv.Itoa(q.Last))
 	}
 	if q.Node != "" {
 		v.Set("node", string(q.Node))

@@ -67,6 +67,7 @@ type RequestPart struct {
 
 // TailQuery selects requests. A request must match every field that is set.
 type TailQuery struct {
+	Search
 	Function string // "" = all functions that the key may see
 	// Status lists alternatives: a code such as "404", a class such as "5xx", "refused", "exception", or "error", which
 	// matches all 5xx responses, refusals and exceptions, and the requests that broke off or were abandoned.
@@ -77,7 +78,7 @@ type TailQuery struct {
 	Node        perigee.NodeID // the gateway that received the request
 	MinDuration time.Duration
 
-	Last   int  // begin with up to this many of the most recent buffered requests; at most 1,000
+	Last   int  // begin with up to this many of the most recent requests; at most 1,000
 	Follow bool // stream new requests until the context is canceled
 
 	// Slowest makes Last select the slowest requests instead, and at most this many of each route.
@@ -90,6 +91,7 @@ func (q *TailQuery) Values() url.Values {
 		"function": {q.Function}, "status": q.Status, "method": q.Method, "path": {q.Path}, "region": {string(q.Region)},
 		"node": {string(q.Node)}, "min_duration": {q.MinDuration.String()}, "last": {strconv.Itoa(q.Last)},
 	}
+	q.AddTo(v)
 	if q.Slowest != 0 {
 		v.Set("slowest", strconv.Itoa(q.Slowest))
 	}
@@ -110,6 +112,8 @@ type TailEvent struct {
 	Withheld []string `json:"withheld,omitempty"`
 	// Omitted says that a jurisdiction keeps some events of Node from the queried node.
 	Omitted string `json:"omitted,omitempty"`
+	// Kept precedes the requests of Node.
+	Kept *Kept `json:"kept,omitempty"`
 	// CaughtUp follows the buffered requests. With Follow, every later request is either sent or counted in Missed.
 	CaughtUp bool `json:"caught_up,omitempty"`
 }
@@ -176,8 +180,8 @@ type RequestLookup struct {
 	Missing  []TrafficNode  `json:"missing,omitempty"` // nodes that did not respond
 }
 
-// LookupRequest finds a recent request by its ID. Each gateway keeps a bounded number of requests in memory, and keeps
-// failed and refused ones longer. The function's output for the request is available from Logs.
+// LookupRequest finds a request by its ID. Each gateway keeps a bounded number of requests in memory, and failed and
+// slow ones on disk. The function's output for the request is available from Logs.
 func (c *Client) LookupRequest(ctx context.Context, id string) (RequestLookup, error) {
 	return c.get[RequestLookup](ctx, "/v1/requests?"+url.Values{"id": {id}}.Encode())
 }

@@ -123,12 +123,15 @@ func (api *API) routes() []adminRoute {
 
 		// # Requests, logs and costs
 
-		// A stream of `LogEvent`. It takes `since` (Unix time in nanoseconds), `follow=1` and `node`.
+		// A stream of `LogEvent`. It takes `since` and `until` (Unix time in nanoseconds), `host`, `request`, `text`, `last`,
+		// `follow=1` and `node`.
 		{"GET /v1/functions/{function}/logs", scopeCheckedByHandler, stream(api.Functions.serveLogs)},
 		// `Traffic`. It takes `from`, `to`, `step`, `function`, `node`, and one `group` for each table.
 		{"GET /v1/traffic", scopeCheckedByHandler, stream(api.Traffic.ServeTraffic)},
 		// A stream of `TailEvent`, with the filters of `TailQuery`. With `?id=`, a `RequestLookup`.
 		{"GET /v1/requests", scopeCheckedByHandler, stream(api.Traffic.ServeRequests)},
+		// A list of `LogErasure`. It takes `function`, `host` and `text`.
+		{"POST /v1/erase-logs", scopeCheckedByHandler, stream(api.Traffic.ServeErase)},
 		// `Usage`. It takes `function`.
 		{"GET /v1/usage", scopeCheckedByHandler, jsonHandler(api.Usage.serveUsage)},
 		// `UsageReport`. It takes `from`, `to`, `by_hour=true` and `function`.

@@ -53,6 +53,19 @@ func Gather[Node, Reply any](ctx context.Context, nodes []Node, limit int, ask f
 // AskAll is like Gather for members, each of which has AskTime to answer. One that is down is not asked, and its answer
 // has the error of Askable.
 func AskAll[Reply any](ctx context.Context, members []gossip.Member, ask func(context.Context, *perigee.Peer) (Reply, error)) iter.Seq[Answer[*perigee.Peer, Reply]] {
+	return AskAllPatiently(ctx, members, func(ctx context.Context, p *perigee.Peer) (Reply, error) {
+		ctx, cancel := context.WithTimeoutCause(ctx, AskTime, fmt.Errorf("no response within %v", AskTime))
+		defer cancel()
+		reply, err := ask(ctx, p)
+		if err != nil && ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		return reply, err
+	})
+}
+
+// AskAllPatiently is like AskAll, but leaves the timeout to ask.
+func AskAllPatiently[Reply any](ctx context.Context, members []gossip.Member, ask func(context.Context, *perigee.Peer) (Reply, error)) iter.Seq[Answer[*perigee.Peer, Reply]] {
 	peers := make([]*perigee.Peer, len(members))
 	for i, m := range members {
 		peers[i] = m.Peer
@@ -62,13 +75,7 @@ func AskAll[Reply any](ctx context.Context, members []gossip.Member, ask func(co
 		if err := Askable(p); err != nil {
 			return reply, err
 		}
-		ctx, cancel := context.WithTimeoutCause(ctx, AskTime, fmt.Errorf("no response within %v", AskTime))
-		defer cancel()
-		reply, err = ask(ctx, p)
-		if err != nil && ctx.Err() != nil {
-			err = context.Cause(ctx)
-		}
-		return reply, err
+		return ask(ctx, p)
 	})
 }
 

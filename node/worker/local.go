@@ -30,6 +30,11 @@ type Local struct {
 	ObjectCrashed func(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
 	// CrashedInTrace is the same for a sampled request.
 	CrashedInTrace func(trace, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
+	// Requests learns the host of each request while it runs. It is optional too.
+	Requests interface {
+		Begin(id, host string)
+		End(id string)
+	}
 
 	replicator   *Replicator
 	usage        *usage.Table
@@ -49,6 +54,11 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if signedurl.Matches(fn, r.URL) {
 		timeline.From(ctx).Enter(timeline.Transfer)
 		return l.serveSignedURL(ctx, fn, rev, w, r)
+	}
+	if l.Requests != nil {
+		id := r.Header.Get(edgeproxy.HeaderRequestID)
+		l.Requests.Begin(id, r.Host)
+		defer l.Requests.End(id)
 	}
 	if manifest.SharesInstance(&fn.Live.Manifest) {
 		rev = l.replicator.singleRevision(fn.Name, rev)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -82,6 +83,17 @@ func (d *Disk) Spare() error {
 		return fmt.Errorf("%w: the disk is almost full", errNoDiskSpace)
 	}
 	return nil
+}
+
+// RoomForLogs returns the bytes by which kept logs may grow, which is negative if they must shrink. They give way a little
+// earlier than optional copies.
+func (d *Disk) RoomForLogs() int64 {
+	room, known := d.measureRoom()
+	if !known {
+		return math.MaxInt32
+	}
+	mark := d.mark(5, maxSpareRoom)
+	return int64(room - mark - mark/10)
 }
 
 // Warning describes a disk that is almost full, or returns "".

@@ -44,7 +44,7 @@ func (v *visit) failuresQuery(f *admin.FunctionStatus) query[[]*admin.Request] {
 		}
 		err = v.server.callNode(ctx, node, func(c Cluster) error {
 			for _, status := range [][]string{{"5xx", "exception"}, {"refused"}} {
-				if err := c.Tail(ctx, admin.TailQuery{Function: f.Name, Status: status, Last: sampledFailures}, collect); err != nil {
+				if err := c.Tail(ctx, admin.TailQuery{Function: f.Name, Status: status, Last: sampledFailures, Search: lastDay()}, collect); err != nil {
 					return err
 				}
 			}
@@ -53,6 +53,9 @@ func (v *visit) failuresQuery(f *admin.FunctionStatus) query[[]*admin.Request] {
 		return sample, err
 	}}
 }
+
+// lastDay is the period for which there are statistics.
+func lastDay() admin.Search { return admin.Search{Since: time.Now().Add(-24 * time.Hour)} }
 
 // newCauseList groups the failures since a time. t has the table ByTime and may be nil. changes are newest first.
 func newCauseList(sample result[[]*admin.Request], from time.Time, t *trafficReport, changes []admin.Change) causeList {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -36,6 +37,7 @@ type feed[T any] struct {
 	err      error
 	missed   uint64
 	down     map[perigee.NodeID]string // why a node's items are unavailable
+	kept     map[perigee.NodeID]*admin.Kept
 	withheld []string
 }
 
@@ -45,6 +47,7 @@ type feedView[T any] struct {
 	Live     bool // the list is complete and up to date, apart from the Gaps
 	Err      error
 	Gaps     []string
+	Oldest   []string // how far back the records of each node go
 	Withheld []string // functions whose residency excludes the queried node
 }
 
@@ -55,7 +58,7 @@ func follow[T any](v *visit, key string, node perigee.NodeID, stream func(contex
 	s.cache.mu.Lock()
 	h := s.cache.feeds[key]
 	if h == nil {
-		f := &feed[T]{ready: make(chan struct{}), down: map[perigee.NodeID]string{}}
+		f := &feed[T]{ready: make(chan struct{}), down: map[perigee.NodeID]string{}, kept: map[perigee.NodeID]*admin.Kept{}}
 		f.markReady = sync.OnceFunc(func() { close(f.ready) })
 		ctx, stop := context.WithCancel(s.ctx)
 		h = &feedHandle{feed: f, stop: stop}
@@ -104,6 +107,15 @@ func (f *feed[T]) report(node perigee.NodeID, problem string, missed uint64, cau
 	}
 }
 
+// describe records what a node has said about its files.
+func (f *feed[T]) describe(node perigee.NodeID, kept *admin.Kept) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if *kept != (admin.Kept{}) { // a stream that resumes does not search them
+		f.kept[node] = kept
+	}
+}
+
 // resume records that a node's items are available again.
 func (f *feed[T]) resume(node perigee.NodeID) {
 	f.mu.Lock()
@@ -123,6 +135,7 @@ func (f *feed[T]) fail(err error) {
 	defer f.mu.Unlock()
 	f.err, f.live, f.backlog, f.missed, f.withheld = err, false, nil, 0, nil
 	clear(f.down)
+	clear(f.kept)
 	f.markReady()
 }
 
@@ -133,6 +146,15 @@ func (f *feed[T]) view() feedView[T] {
 	slices.Reverse(v.Items)
 	for _, node := range slices.Sorted(maps.Keys(f.down)) {
 		v.Gaps = append(v.Gaps, fmt.Sprintf("Entries from %s are missing: %s", node, f.down[node]))
+	}
+	for _, node := range slices.Sorted(maps.Keys(f.kept)) {
+		kept := f.kept[node]
+		if kept.Warning != "" {
+			v.Gaps = append(v.Gaps, fmt.Sprintf("Entries from %s may be missing: %s", node, kept.Warning))
+		}
+		if !kept.Since.IsZero() {
+			v.Oldest = append(v.Oldest, fmt.Sprintf("%s on %s", kept.Since.Local().Format(time.DateTime), node))
+		}
 	}
 	if f.missed > 0 {
 		v.Gaps = append(v.Gaps, fmt.Sprintf("Skipped because there were too many: %s.", formatCount(f.missed)))

@@ -42,6 +42,7 @@ func templateFuncs() template.FuncMap {
 		"splitFailing": splitFailing, "parts": partBars, "workflowBadge": workflowBadge, "elapsed": display.Span,
 		"shorten": truncate.WithEllipsis, "instancePath": instancePath,
 		"clock":     func(t time.Time) string { return t.Local().Format(time.TimeOnly) },
+		"moment":    formatMoment,
 		"timestamp": func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") },
 		"duration":  func(d any) string { return formatMillis(toFloat(d) / 1e6) },
 		"badge":     func(h health, text any) badge { return badge{h, fmt.Sprint(text)} },
@@ -212,4 +213,9 @@ func flag(name, value string) string {
 		return ""
 	}
 	return " --" + name + " " + suggest.Quote(value)
+}
+
+// formatMoment omits today's date.
+func formatMoment(t time.Time) string {
+	return strings.TrimPrefix(t.Local().Format(time.DateTime), time.Now().Format(time.DateOnly)+" ")
 }

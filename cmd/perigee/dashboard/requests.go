@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -35,7 +36,9 @@ func requestsTab(v *visit, f *admin.FunctionStatus) page {
 // followRequests returns the requests that match the URL's filters, and the command that streams them.
 func (v *visit) followRequests(function string, node perigee.NodeID) (requestList, string) {
 	status := v.Query.Get("status")
+	search, flags := v.search()
 	q := admin.TailQuery{
+		Search:   search,
 		Function: function,
 		Path:     strings.TrimSpace(v.Query.Get("path")),
 		Region:   perigee.Region(v.Query.Get("region")),
@@ -45,12 +48,18 @@ func (v *visit) followRequests(function string, node perigee.NodeID) (requestLis
 	if status != "" {
 		q.Status = []string{status}
 	}
-	command := strings.TrimSpace("tail "+function) + flag("status", status) + flag("region", string(q.Region)) + flag("path", q.Path)
+	if millis, err := strconv.ParseUint(v.Query.Get("ms"), 10, 32); err == nil {
+		q.MinDuration = time.Duration(millis) * time.Millisecond
+		flags += flag("min-duration", q.MinDuration.String())
+	}
+	command := strings.TrimSpace("tail "+function) + flag("status", status) + flag("region", string(q.Region)) + flag("path", q.Path) + flags
 	list := follow(v, command, node, func(ctx context.Context, c Cluster, f *feed[*admin.Request]) error {
 		return c.Tail(ctx, q, func(e admin.TailEvent) error {
 			switch {
 			case e.Request != nil:
 				f.add(e.Request)
+			case e.Kept != nil:
+				f.describe(e.Node, e.Kept)
 			case e.Resumed:
 				f.resume(e.Node)
 			case e.Withheld != nil:
@@ -65,11 +74,27 @@ func (v *visit) followRequests(function string, node perigee.NodeID) (requestLis
 	return requestList{list, function, v.regions()}, command
 }
 
+// search returns the URL's filters that apply to both requests and logs, and their flags.
+func (v *visit) search() (s admin.Search, flags string) {
+	bound := func(name string) time.Time {
+		t, err := time.ParseInLocation("2006-01-02T15:04", v.Query.Get(name), time.Local)
+		if err == nil { // the form cannot hold another value, so it shows an empty field
+			flags += flag(name, t.Format(time.RFC3339))
+		}
+		return t
+	}
+	s.Since = bound("since")
+	s.Until = bound("until")
+	s.Host = strings.TrimSpace(v.Query.Get("host"))
+	s.Text = strings.TrimSpace(v.Query.Get("q"))
+	return s, flags + flag("host", s.Host) + flag("text", s.Text)
+}
+
 func logsTab(v *visit, f *admin.FunctionStatus) page {
-	text := strings.ToLower(strings.TrimSpace(v.Query.Get("q")))
-	lines := v.followLogs(f, text)
+	search, flags := v.search()
+	lines := v.followLogs(f, search)
 	lines.Items = groupByRequest(lines.Items)
-	return page{Template: "function-logs", Title: "Logs", Commands: []string{logsCommand(f.Name, text)}, Data: logList{lines, f.Function}}
+	return page{Template: "function-logs", Title: "Logs", Commands: []string{"logs " + f.Name + cmp.Or(flags, " --follow")}, Data: logList{lines, f.Function}}
 }
 
 // logList has log lines of a function.
@@ -105,23 +130,21 @@ func groupByRequest(lines []*admin.LogLine) []*admin.LogLine {
 	return slices.Concat(groups...)
 }
 
-func logsCommand(function, text string) string {
-	if text == "" {
-		return "logs " + function + " --follow"
-	}
-	return "logs " + function + " --json | grep -iF -e " + suggest.Quote(text)
-}
-
-// followLogs returns the log lines whose request ID or text contains a lower-case text. The search covers all lines that
-// the nodes have buffered.
-func (v *visit) followLogs(fn *admin.FunctionStatus, text string) feedView[*admin.LogLine] {
-	key := logsCommand(fn.Name, text) + " " + v.version // a log stream does not resume a node that has returned
+// followLogs returns the latest log lines that match a search.
+func (v *visit) followLogs(fn *admin.FunctionStatus, search admin.Search) feedView[*admin.LogLine] {
+	key := fmt.Sprintf("logs %s %q %s", fn.Name, search, v.version) // a log stream does not resume a node that has returned
 	return follow(v, key, cmp.Or(fn.LogRelay, v.nodeInsideResidency(fn.Function)), func(ctx context.Context, c Cluster, f *feed[*admin.LogLine]) error {
-		return c.Logs(ctx, fn.Name, admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
-			if e.Line == nil {
+		return c.Logs(ctx, fn.Name, admin.LogsQuery{Search: search, Last: feedSize, Follow: true}, func(e admin.LogEvent) error {
+			switch l := e.Line; {
+			case l != nil:
+				if search.Matches(l.Time, l.Host, l.Request, l.Text) { // an earlier release ignores the search
+					f.add(l)
+				}
+			case e.Kept != nil:
+				f.describe(e.Node, e.Kept)
+			case e.Missed > 0 && e.Node == "": // older lines than the page shows
+			default:
 				f.report(e.Node, cmp.Or(e.Error, e.Omitted), e.Missed, e.CaughtUp)
-			} else if strings.Contains(e.Line.Request, text) || strings.Contains(strings.ToLower(e.Line.Text), text) {
-				f.add(e.Line)
 			}
 			return nil
 		})
@@ -157,7 +180,7 @@ func requestPage(v *visit) page {
 	r := requestView{Request: found.Value.Request, Events: found.Value.Events}
 	if r.Function != "" && !r.Refused {
 		if f := v.functionQuery(r.Function).load(v); f.Value != nil {
-			r.Logs = &logList{v.followLogs(f.Value, id), f.Value.Function}
+			r.Logs = &logList{v.followLogs(f.Value, admin.Search{Request: id}), f.Value.Function}
 			slices.Reverse(r.Logs.Items)
 		}
 	}
@@ -188,7 +211,7 @@ func (s *Server) lookUpRequest(ctx context.Context, c Cluster, id string, nodes 
 	case l.Withheld != "":
 		return nil, errors.New(l.Withheld)
 	}
-	message := "no request with this ID was found. Gateways keep only recent requests, and a deploy key sees only those of its functions"
+	message := "no request with this ID was found. Gateways keep failed and slow requests for seven days and others only briefly, and a deploy key sees only those of its functions"
 	for _, n := range l.Missing {
 		message += ". Node " + string(n.Node) + " did not respond and may have it"
 	}

@@ -38,7 +38,7 @@ func slowestTab(v *visit, f *admin.FunctionStatus) page {
 }
 
 func (s *slowRequests) load(ctx context.Context, c Cluster, function string) error {
-	q := admin.TailQuery{Function: function, Slowest: 3, Last: 90}
+	q := admin.TailQuery{Function: function, Slowest: 3, Last: 90, Search: lastDay()}
 	var events []admin.TailEvent
 	err := c.Tail(ctx, q, func(e admin.TailEvent) error {
 		if e.Request != nil {

@@ -72,7 +72,7 @@ func (d *session) startProxy(ctx context.Context, l net.Listener, name string) *
 	}
 	context.AfterFunc(ctx, func() { server.Close() })
 	go func() { _ = server.Serve(l) }() // returns when ctx is canceled
-	go fr.streamLogs(ctx)
+	go fr.streamLogs(ctx, d.startedAt)
 	return fr
 }
 
@@ -218,9 +218,9 @@ func writeErrorPage(w http.ResponseWriter, r *http.Request, text string) {
 		"Function error", html.EscapeString(text))
 }
 
-// streamLogs prints the function's log and keeps the lines of recent requests.
-func (f *functionProxy) streamLogs(ctx context.Context) {
-	var last time.Time // time of the last printed line, to skip duplicates after reconnecting
+// streamLogs prints the function's log from start on, and keeps the lines of recent requests.
+func (f *functionProxy) streamLogs(ctx context.Context, start time.Time) {
+	last := start // time of the last printed line, to skip duplicates after reconnecting
 	detours := 0
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)

@@ -28,7 +28,7 @@ func (d *session) printRequests(ctx context.Context, members []*devcluster.Membe
 			for ctx.Err() == nil {
 				_ = m.Client().Tail(ctx, admin.TailQuery{Node: m.ID(), Follow: true}, func(e admin.TailEvent) error { // ends when the node stops
 					if e.Request != nil {
-						fmt.Fprintf(d.Stderr, "%s%s %s %s\n", d.label(e.Request.Function), e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request))
+						fmt.Fprintf(d.Stderr, "%s%s %s %s\n", d.label(e.Request.Function), e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request, false))
 						if e.Request.Millis >= slowRequestMillis && len(e.Request.Parts) > 0 {
 							fmt.Fprintf(d.Stderr, "         spent: %s\n", display.LargestParts(e.Request.Parts))
 						}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/builder/pipeline"
@@ -64,6 +65,7 @@ type Config struct {
 type session struct {
 	Config
 
+	startedAt        time.Time
 	functions        []*function // in the order of Projects
 	cluster          *devcluster.Cluster
 	caFile           string // path of the certificate that clients must trust
@@ -82,7 +84,7 @@ type session struct {
 func Run(ctx context.Context, cfg Config) error {
 	ctx, cancel := context.WithCancel(ctx) // stops the proxies after a command
 	defer cancel()
-	d := &session{Config: cfg}
+	d := &session{Config: cfg, startedAt: time.Now()}
 	if err := d.loadFunctions(); err != nil {
 		return err
 	}

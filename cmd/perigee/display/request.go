@@ -10,9 +10,9 @@ import (
 )
 
 // RequestOutcome returns the regions, status, duration, method and path of a request, and any notes about it.
-func RequestOutcome(r *admin.Request) string {
+func RequestOutcome(r *admin.Request, withHost bool) string {
 	target := r.Path
-	if r.Function == "" {
+	if withHost || r.Function == "" {
 		target = r.Host + r.Path
 	}
 	line := fmt.Sprintf("%s→%-3s %d %7.1fms %s %s", r.Entry, cmp.Or(r.Region, "-"), r.Status, r.Millis, r.Method, target)

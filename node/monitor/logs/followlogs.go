@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/peercall"
 )
 
@@ -32,7 +33,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 	f := &logStream{
 		emit:                emit,
 		stop:                cancel,
-		backlog:             &logMerger{},
+		backlog:             &logMerger{limit: q.last},
 		awaitingBacklog:     map[perigee.NodeID]bool{},
 		lastLineTime:        map[perigee.NodeID]time.Time{},
 		reportedUnavailable: map[perigee.NodeID]bool{},
@@ -81,7 +82,7 @@ func (l *Logs) followLogs(ctx context.Context, q Query, only perigee.NodeID, emi
 	}
 	connectNodes(nodes)
 
-	backlogTimer := time.NewTimer(peercall.AskTime) // limits the wait for the slowest node's backlog
+	backlogTimer := time.NewTimer(traffic.SearchTimeout) // limits the wait for the slowest node's backlog
 	defer backlogTimer.Stop()
 	tick := time.NewTicker(reconnectInterval)
 	defer tick.Stop()
@@ -105,7 +106,7 @@ func (f *logStream) resumeQuery(id perigee.NodeID, q Query) Query {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if last, ok := f.lastLineTime[id]; ok {
-		q.since = last.Add(1)
+		q.search.Since = last.Add(1)
 	} else if f.backlog != nil {
 		f.awaitingBacklog[id] = true
 	}

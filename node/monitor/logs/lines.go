@@ -4,12 +4,14 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -29,8 +31,11 @@ const maxCrashesPerSecond = 100
 type Lines struct {
 	// NodeLog also gets the reasons why guests failed, in the format of their own output. It is optional, and must be set
 	// before any use.
-	NodeLog   *slog.Logger
+	NodeLog *slog.Logger
+	// Archive gets every line. It is optional.
+	Archive   atomic.Pointer[traffic.Archive]
 	crashRate *rate.Limiter
+	hosts     requestHosts
 
 	mu           sync.Mutex // guards the fields below and the buffers
 	buffers      map[string]*lineBuffer
@@ -57,8 +62,16 @@ func NewLines() *Lines {
 	}
 }
 
-// Keep adds a line to its function's buffer.
+// Keep adds a line to its function's buffer and to the archive.
 func (l *Lines) Keep(line runtime.Line) {
+	line.Host = l.hosts.of(line.Request)
+	l.Archive.Load().Add(traffic.Series{Function: line.Function, Kind: traffic.KindLines, Within: line.Within}, &traffic.Entry{
+		Time:   line.Time,
+		Host:   line.Host,
+		ID:     line.Request,
+		Fields: []string{line.Text, "", line.Level.String(), string(line.Revision), line.Trace},
+	})
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	r := l.bufferForLocked(line.Function)
@@ -77,6 +90,31 @@ func (l *Lines) Keep(line runtime.Line) {
 	if r.lineAdded != nil {
 		close(r.lineAdded)
 		r.lineAdded = nil
+	}
+}
+
+// lineOf returns a line that Keep has added to the archive.
+func lineOf(f *traffic.Found) runtime.Line {
+	line := runtime.Line{Time: f.Time, Function: f.Function, Within: f.Within, Host: f.Host, Request: f.ID}
+	var unused, level string
+	f.Assign(&line.Text, &unused, &level, (*string)(&line.Revision), &line.Trace)
+	_ = line.Level.UnmarshalText([]byte(level)) // an unknown level counts as INFO
+	return line
+}
+
+// Forget drops the matching lines from memory. Empty lines take their places, so that readers keep their positions.
+func (l *Lines) Forget(match func(*runtime.Line) bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.buffers {
+		for i := range r.lines {
+			if line := &r.lines[i]; line.Function != "" && match(line) {
+				freed := lineSize(line) - lineOverheadBytes
+				r.bytes -= freed
+				l.bytes -= freed
+				*line = runtime.Line{}
+			}
+		}
 	}
 }
 

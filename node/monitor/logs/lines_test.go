@@ -137,7 +137,8 @@ func TestCrashLineIsSanitizedAndTruncated(t *testing.T) {
 }
 
 func TestLogMergerBuffersLimitedNumberOfLines(t *testing.T) {
-	var m logMerger
+	const maxMergedLines = 100
+	m := logMerger{limit: maxMergedLines}
 	for i := range 3 * maxMergedLines {
 		m.add([]admin.LogEvent{{Node: "a", Line: &admin.LogLine{Time: time.Unix(int64(3*maxMergedLines-i), 0)}}})
 	}

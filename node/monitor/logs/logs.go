@@ -1,9 +1,10 @@
-// Package logs buffers recent function logs in memory and merges or streams them across nodes. It writes no files,
-// because residency rules may restrict where logs are stored. Callers are responsible for authorization.
+// Package logs buffers recent function logs in memory, saves them in a traffic.Archive, and searches or streams them
+// across nodes. Callers are responsible for authorization.
 package logs
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,8 +20,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/monitor/traffic"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -28,10 +29,10 @@ import (
 // Logs are stored only on the node that produced them. Peers read them with GET /logs/{function} on the control
 // connection and forward them to the client:
 //
-//	?since=<Unix nanoseconds>&follow=1
+//	?last=<lines>&follow=1, and the parameters of an admin.Search
 //
-// The response has one LogEvent per line: the buffered lines, a CaughtUp event and, with follow, new lines. Empty lines
-// serve as heartbeats so that both sides detect a lost connection.
+// The response has one LogEvent per line: a Kept event, the earlier lines, a CaughtUp event and, with follow, new lines.
+// Empty lines serve as heartbeats so that both sides detect a lost connection.
 
 const (
 	maxLinesPerBatch    = 200
@@ -40,23 +41,21 @@ const (
 	batchWriteTimeout   = 10 * time.Second // write timeout per batch; lines dropped in the meantime are counted
 	reconnectInterval   = time.Second      // interval between reconnection attempts
 	maxFollowingClients = 100              // clients that may follow logs on one node at the same time
-	maxMergedLines      = 20_000           // lines per response; older ones are dropped
 )
 
 // Query selects log lines.
 type Query struct {
 	Function string
-	since    time.Time // zero = all buffered lines
+	search   admin.Search
+	last     int // the number of earlier lines
 	follow   bool
 	Node     perigee.NodeID     // "" = all nodes; used only by the admin API
 	relay    perigee.NodeClaims // the node to which the client is connected
 }
 
 func (q Query) path() string {
-	v := url.Values{}
-	if !q.since.IsZero() {
-		v.Set("since", strconv.FormatInt(q.since.UnixNano(), 10))
-	}
+	v := url.Values{"last": {strconv.Itoa(q.last)}}
+	q.search.AddTo(v)
 	if q.follow {
 		v.Set("follow", "1")
 	}
@@ -65,12 +64,12 @@ func (q Query) path() string {
 
 func ParseQuery(r *http.Request) (q Query, err error) {
 	q.Function, q.follow, q.Node = r.PathValue("function"), r.URL.Query().Get("follow") == "1", perigee.NodeID(r.URL.Query().Get("node"))
-	if s := r.URL.Query().Get("since"); s != "" {
-		ns, err := strconv.ParseInt(s, 10, 64)
-		if err != nil {
-			return q, fmt.Errorf("invalid parameter since=%.40q: want Unix nanoseconds", s)
-		}
-		q.since = time.Unix(0, ns)
+	if q.search, err = admin.ParseSearch(r.URL.Query()); err != nil {
+		return q, err
+	}
+	last := cmp.Or(r.URL.Query().Get("last"), strconv.Itoa(admin.DefaultLastLines))
+	if q.last, err = strconv.Atoi(last); err != nil || q.last < 1 || q.last > admin.MaxLastLines {
+		return q, fmt.Errorf("invalid parameter last=%.40q: expected 1 to %d", last, admin.MaxLastLines)
 	}
 	return q, perigee.CheckLabel(q.Function)
 }
@@ -100,56 +99,13 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 		defer l.followingClients.Add(-1)
 	}
 
-	r := l.lines.newReader(q.Function, q.since)
+	r := l.lines.newReader(q.Function, q.search.Since)
 	defer r.close()
-	beat := time.NewTicker(heartbeatInterval)
-	defer beat.Stop()
-
-	behind, omitted := true, false
-	for {
-		list, missed, wake := r.read(maxLinesPerBatch)
-		events := make([]admin.LogEvent, 0, len(list)+1)
-		if missed > 0 {
-			events = append(events, admin.LogEvent{Node: l.self.ID, Missed: missed})
-		}
-		for i := range list {
-			// A line that is bound to a jurisdiction may pass only through nodes that this allows. The client is told
-			// once.
-			switch within := list[i].Within; {
-			case within == "" || manifest.MayRelay(l.gossip.View(), within, q.relay):
-				events = append(events, l.logEvent(&list[i]))
-			case !omitted:
-				omitted = true
-				events = append(events, admin.LogEvent{Node: l.self.ID, Omitted: manifest.RelayNotice(within, q.relay.ID, l.self.ID)})
-			}
-		}
-		if len(list) == 0 && behind {
-			behind = false
-			events = append(events, admin.LogEvent{Node: l.self.ID, CaughtUp: true})
-		}
-
-		if len(events) > 0 {
-			if err := emit(events); err != nil {
-				return err
-			}
-		}
-		if len(list) > 0 {
-			continue
-		}
-
-		if !q.follow {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-wake:
-		case <-beat.C:
-			if err := emit(nil); err != nil {
-				return err
-			}
-		}
+	s := &localStream{Logs: l, query: q, emit: emit}
+	if err := s.sendEarlierLines(ctx, r); err != nil || !q.follow {
+		return err
 	}
+	return s.sendNewLines(ctx, r)
 }
 
 func (l *Logs) logEvent(line *runtime.Line) admin.LogEvent {
@@ -159,6 +115,7 @@ func (l *Logs) logEvent(line *runtime.Line) admin.LogEvent {
 		Region:   l.self.Region,
 		Function: line.Function,
 		Revision: line.Revision,
+		Host:     line.Host,
 		Request:  line.Request,
 		Trace:    line.Trace,
 		Level:    line.Level.String(),
@@ -238,6 +195,7 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	}
 	in := bufio.NewScanner(body)
 	in.Buffer(nil, admin.MaxLogEvent)
+	described := false
 	for in.Scan() {
 		idleTimer.Reset(peerIdleTimeout)
 		if len(in.Bytes()) == 0 { // a heartbeat
@@ -257,8 +215,16 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function
 		}
+		var events []admin.LogEvent
+		if !described && e.Kept == nil {
+			events = append(events, admin.LogEvent{Node: p.ID, Kept: admin.KeptByEarlierRelease()})
+		}
+		described = true
+		if l := e.Line; l == nil || q.search.Matches(l.Time, l.Host, l.Request, l.Text) { // such a node ignores the search
+			events = append(events, e)
+		}
 		idleTimer.Stop() // a slow client must not trigger the peer's idle timeout
-		if err := emit([]admin.LogEvent{e}); err != nil {
+		if err := emit(events); err != nil {
 			return err
 		}
 		idleTimer.Reset(peerIdleTimeout)
@@ -275,10 +241,10 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 	return nil
 }
 
-// maxPeerBacklogBytes limits the size of a peer's backlog. JSON escaping can make text six times larger.
-const maxPeerBacklogBytes = 6*maxBytesPerFunction + maxLinesPerFunction*512
+// maxPeerBacklogBytes limits the size of a peer's earlier lines.
+const maxPeerBacklogBytes = (admin.MaxLastLines + 1) * admin.MaxLogEvent
 
-// mergedLogs returns a function's buffered lines in time order, followed by errors for the nodes that did not respond.
+// mergedLogs returns a function's earlier lines in time order, followed by errors for the nodes that did not respond.
 func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []admin.LogEvent {
 	members, err := peercall.Select(l.gossip.Members(), only)
 	if err != nil {
@@ -286,7 +252,9 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 	}
 
 	var mu sync.Mutex // guards m, which takes each part of a stream as it arrives
-	var m logMerger
+	m := logMerger{limit: q.last}
+	ctx, cancel := context.WithTimeoutCause(ctx, traffic.SearchTimeout, fmt.Errorf("no response within %v", traffic.SearchTimeout))
+	defer cancel()
 	read := func(ctx context.Context, p *perigee.Peer) (peercall.None, error) {
 		return peercall.None{}, l.readLogs(ctx, p, q, func(events []admin.LogEvent) error {
 			mu.Lock()
@@ -296,7 +264,7 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 		})
 	}
 	var rest []admin.LogEvent
-	for a := range peercall.AskAll(ctx, members, read) {
+	for a := range peercall.AskAllPatiently(ctx, members, read) {
 		if a.Err != nil {
 			rest = append(rest, admin.LogEvent{Node: a.From.ID, Error: a.Err.Error()})
 		}
@@ -306,9 +274,10 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 
 // logMerger merges the events of several nodes in time order.
 type logMerger struct {
+	limit              int // of lines; older ones are dropped
 	lines              []admin.LogEvent
 	missingLineNotices []admin.LogEvent
-	droppedLines       uint64 // lines dropped because of maxMergedLines
+	droppedLines       uint64 // lines dropped because of the limit
 }
 
 func (m *logMerger) add(events []admin.LogEvent) {
@@ -316,18 +285,18 @@ func (m *logMerger) add(events []admin.LogEvent) {
 		switch {
 		case e.Line != nil:
 			m.lines = append(m.lines, e)
-		case e.Missed > 0, e.Omitted != "":
+		case e.Missed > 0, e.Omitted != "", e.Kept != nil:
 			m.missingLineNotices = append(m.missingLineNotices, e)
 		}
 	}
-	if len(m.lines) > 2*maxMergedLines {
+	if len(m.lines) > m.limit+m.limit/4 {
 		m.trim()
 	}
 }
 
 func (m *logMerger) trim() {
 	slices.SortStableFunc(m.lines, func(a, b admin.LogEvent) int { return a.Line.Time.Compare(b.Line.Time) })
-	if over := len(m.lines) - maxMergedLines; over > 0 {
+	if over := len(m.lines) - m.limit; over > 0 {
 		m.droppedLines += uint64(over)
 		m.lines = slices.Delete(m.lines, 0, over)
 	}

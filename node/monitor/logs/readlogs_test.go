@@ -21,7 +21,7 @@ func TestSlowReaderIsToldOfMissedLines(t *testing.T) {
 		s.lines.Keep(line("f", i, "x"))
 	}
 	got, missed, first := 0, uint64(0), true
-	err := s.localLogs(t.Context(), Query{Function: "f", follow: true}, func(events []admin.LogEvent) error {
+	err := s.localLogs(t.Context(), Query{Function: "f", last: admin.DefaultLastLines, follow: true}, func(events []admin.LogEvent) error {
 		for _, e := range events {
 			missed += e.Missed
 			if e.Line != nil {
@@ -79,8 +79,8 @@ func TestFollowSendsHeartbeatsUntilCancelled(t *testing.T) {
 
 func TestLogQueryRoundTripsAndInvalidParametersAreRejected(t *testing.T) {
 	for query, ok := range map[string]bool{
-		"": true, "since=1": true, "since=-1": true, "follow=1": true,
-		"since=soon": false, "since=99999999999999999999": false,
+		"": true, "since=1": true, "since=-1": true, "follow=1": true, "until=5&host=a.example&text=x&request=7&last=5": true,
+		"last=0": false, "last=5001": false, "host=*.example": false, "since=soon": false, "since=99999999999999999999": false,
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/logs/f?"+query, nil)
 		r.SetPathValue("function", "f")
@@ -91,7 +91,7 @@ func TestLogQueryRoundTripsAndInvalidParametersAreRejected(t *testing.T) {
 		if ok {
 			again := httptest.NewRequest(http.MethodGet, q.path(), nil)
 			again.SetPathValue("function", "f")
-			if back, err := ParseQuery(again); err != nil || !back.since.Equal(q.since) || back.follow != q.follow {
+			if back, err := ParseQuery(again); err != nil || back.search != q.search || back.last != q.last || back.follow != q.follow {
 				t.Errorf("%q becomes %q: %+v, %v", query, q.path(), back, err)
 			}
 		}

@@ -37,7 +37,7 @@ func newWriterID() string { return strings.ToLower(rand.Text()[:8]) }
 // save appends a block to the file of its hour.
 func (f *files) save(b block) error {
 	record := append(binary.AppendUvarint(nil, uint64(b.minute)), b.data...)
-	framed := binary.BigEndian.AppendUint32(appendBytes(nil, record), crc32.ChecksumIEEE(record))
+	framed := appendRecord(nil, record)
 	name := fmt.Sprintf("%d-%s%s", b.minute/60, f.writer, fileSuffix)
 	if err := os.Mkdir(f.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -89,14 +89,27 @@ func (f *files) load(add func([]block)) error {
 	return err
 }
 
+func appendRecord(b, record []byte) []byte {
+	return binary.BigEndian.AppendUint32(appendBytes(b, record), crc32.ChecksumIEEE(record))
+}
+
+// record reads what appendRecord has written. It returns nil for an incomplete or damaged record.
+func (d *decoder) record() []byte {
+	record := d.bytes()
+	if len(d.rest) < crc32.Size || binary.BigEndian.Uint32(d.rest) != crc32.ChecksumIEEE(record) {
+		return nil
+	}
+	d.rest = d.rest[crc32.Size:]
+	return record
+}
+
 // decodeRecords returns the blocks up to the first incomplete or damaged record, and the bytes that they occupy.
 func decodeRecords(content []byte) (blocks []block, size int) {
 	for d := (decoder{rest: content}); ; {
-		record := d.bytes()
-		if len(record) == 0 || len(d.rest) < 4 || binary.BigEndian.Uint32(d.rest) != crc32.ChecksumIEEE(record) {
+		record := d.record()
+		if len(record) == 0 {
 			return blocks, size
 		}
-		d.rest = d.rest[4:]
 		fields := decoder{rest: record}
 		minute := int64(fields.number())
 		blocks, size = append(blocks, block{minute, append([]byte(nil), fields.rest...)}), len(content)-len(d.rest)

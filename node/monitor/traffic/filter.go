@@ -23,6 +23,8 @@ type Filter struct {
 	query    admin.TailQuery
 	statuses []func(*request) bool
 	path     []string // the pattern, split at each *
+
+	onlyErrors bool // no request that has succeeded can match
 }
 
 // NewFilter validates a query.
@@ -43,13 +45,14 @@ func NewFilter(q admin.TailQuery) (*Filter, error) {
 	case strings.Contains(q.Path, "?"):
 		return nil, fmt.Errorf("invalid path filter %q: query strings are not recorded, and the only wildcard is *", q.Path)
 	}
-	f := &Filter{query: q}
+	f := &Filter{query: q, onlyErrors: len(q.Status) > 0}
 	for _, s := range q.Status {
 		match, err := parseStatus(s)
 		if err != nil {
 			return nil, err
 		}
 		f.statuses = append(f.statuses, match)
+		f.onlyErrors = f.onlyErrors && slices.Contains([]string{"error", "refused", "exception", "5xx"}, s)
 	}
 	if q.Path != "" {
 		f.path = strings.Split(escapePattern(q.Path), "*")
@@ -102,6 +105,9 @@ func parseFilter(v url.Values) (_ *Filter, err error) {
 		Node:     perigee.NodeID(v.Get("node")),
 		Follow:   v.Get("follow") == "1",
 	}
+	if q.Search, err = admin.ParseSearch(v); err != nil {
+		return nil, err
+	}
 	if s := v.Get("min_duration"); s != "" {
 		if q.MinDuration, err = time.ParseDuration(s); err != nil {
 			return nil, fmt.Errorf("invalid parameter min_duration=%.40q: expected a duration, like 200ms", s)
@@ -128,7 +134,16 @@ func (f *Filter) matches(r *request, entry perigee.Region) bool {
 		r.Duration >= q.MinDuration &&
 		(len(f.statuses) == 0 || slices.ContainsFunc(f.statuses, func(match func(*request) bool) bool { return match(r) })) &&
 		(len(q.Method) == 0 || slices.ContainsFunc(q.Method, func(m string) bool { return strings.EqualFold(m, r.Method) })) &&
-		(f.path == nil || matchPattern(f.path, r.Path))
+		(f.path == nil || matchPattern(f.path, r.Path)) &&
+		matchesSearch(r, &q.Search)
+}
+
+func matchesSearch(r *request, s *admin.Search) bool {
+	reason := ""
+	if r.Failure != nil {
+		reason = r.Failure.Message
+	}
+	return s.Matches(r.Started, r.Host, r.ID, r.Path, reason)
 }
 
 // matchPattern reports whether s consists of two or more parts with any text between them.

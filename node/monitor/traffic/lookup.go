@@ -3,7 +3,6 @@ package traffic
 import (
 	"context"
 	"fmt"
-	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -87,7 +86,11 @@ func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID,
 	if err != nil {
 		return l, err
 	}
-	list, err := s.cfg.Recorder.search(func(r *request) bool { return r.ID == id && visible(r.Function) }, math.MaxInt, nil)
+	list, _, err := s.find(ctx, &requestQuery{
+		filter: &Filter{query: admin.TailQuery{Search: admin.Search{Request: id}}},
+		last:   maxLastRequests,
+		allows: func(r *request) bool { return visible(r.Function) },
+	}, nil)
 	for i := range list {
 		mergeLookup(&l, s.disclose(&list[i], relay))
 	}

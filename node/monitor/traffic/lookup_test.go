@@ -45,7 +45,7 @@ func TestSlowestRequestsOfEachRouteOutlastQuickOnes(t *testing.T) {
 		recent.add(&request{Method: "GET", Path: "/", Duration: time.Millisecond})
 	}
 	paths := func() (text string) {
-		list, err := s.backlog(func(*request) bool { return true }, &admin.TailQuery{Last: 3, Slowest: 2}, nil)
+		list, _, err := s.backlog(t.Context(), everything(t, admin.TailQuery{Last: 3, Slowest: 2}), nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,24 +3,16 @@ package traffic
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 const (
-	maxRecentRequests = 5000 // requests that did not fail, of all functions together
+	maxRecentRequests = 5000 // of all functions together
 
-	// On a busy gateway, those cover only seconds. The slow ones among them then move to a list of their own.
-	maxSlowRequests = 1000
-	slowRequest     = 100 * time.Millisecond
-
-	// Failed requests are kept in three lists for each function, so that neither successful requests, nor a flood of
-	// refusals or long polls, nor another function's errors displace them.
-	// The lists share maxFailedRequests equally.
-	maxFailedRequests = 8000
-	minFailedPerList  = 8
-	maxFailedPerList  = 1000
+	// On a busy gateway, those cover only seconds. The failed and slow ones among them then move to a list of their own,
+	// for the case that the archive is off or has no room.
+	maxNotableRequests = 1000
 
 	maxFollowers         = 32  // concurrent streams on one node
 	maxQueuedPerFollower = 250 // requests between two reads; further ones are only counted
@@ -28,8 +20,7 @@ const (
 
 // recentRequests holds the most recent requests.
 type recentRequests struct {
-	latest, slow ring
-	failed       map[failureList][]request
+	latest, notable ring
 }
 
 // ring is a list that overwrites its oldest request.
@@ -53,51 +44,15 @@ func (g *ring) deleteFunc(drop func(request) bool) {
 	}
 }
 
-type failureList struct {
-	function           string
-	refused, abandoned bool
-}
-
 func isError(r *request) bool {
 	return r.Failure != nil || r.Outcome.IsFailure() || r.Outcome == reqctx.Abandoned
 }
 
 func (b *recentRequests) add(r *request) {
-	switch {
-	case isError(r):
-		if b.failed == nil {
-			b.failed = map[failureList][]request{}
-		}
-		name := failureList{r.Function, r.Failure != nil && r.Failure.Refused, r.Outcome == reqctx.Abandoned}
-		_, known := b.failed[name]
-		b.failed[name] = append(b.failed[name], *r)
-		b.trim(name)
-		if !known { // the share of every list has shrunk
-			for other, list := range b.failed {
-				if len(list) > b.listLimit() {
-					b.trim(other)
-					b.failed[other] = slices.Clone(b.failed[other])
-				}
-			}
-		}
-	default:
-		if g := &b.latest; len(g.requests) == maxRecentRequests && g.requests[g.next].Duration >= slowRequest {
-			b.slow.add(&g.requests[g.next], maxSlowRequests)
-		}
-		b.latest.add(r, maxRecentRequests)
+	if g := &b.latest; len(g.requests) == maxRecentRequests && kindOf(&g.requests[g.next]) != "" {
+		b.notable.add(&g.requests[g.next], maxNotableRequests)
 	}
-}
-
-func (b *recentRequests) listLimit() int {
-	return min(max(maxFailedRequests/len(b.failed), minFailedPerList), maxFailedPerList)
-}
-
-func (b *recentRequests) trim(name failureList) {
-	list := b.failed[name]
-	if excess := len(list) - b.listLimit(); excess > 0 {
-		clear(list[:excess])
-		b.failed[name] = list[excess:]
-	}
+	b.latest.add(r, maxRecentRequests)
 }
 
 // find returns the requests that match, in no particular order.
@@ -110,10 +65,7 @@ func (b *recentRequests) find(match func(*request) bool) (found []request) {
 		}
 	}
 	search(b.latest.requests)
-	search(b.slow.requests)
-	for _, list := range b.failed {
-		search(list)
-	}
+	search(b.notable.requests)
 	return found
 }
 
@@ -121,12 +73,7 @@ func (b *recentRequests) find(match func(*request) bool) (found []request) {
 func (b *recentRequests) retain(keep func(*request) bool) {
 	drop := func(r request) bool { return !keep(&r) }
 	b.latest.deleteFunc(drop)
-	b.slow.deleteFunc(drop)
-	for name, list := range b.failed {
-		if b.failed[name] = slices.DeleteFunc(list, drop); len(b.failed[name]) == 0 {
-			delete(b.failed, name)
-		}
-	}
+	b.notable.deleteFunc(drop)
 }
 
 // follower collects new requests for one stream. Recorder.mu guards its fields and the calls to match.

@@ -6,15 +6,18 @@
 // pass through any node. The last three contain paths or error messages. They stay in memory, and are sent only to nodes
 // within their function's residency and their object's jurisdiction.
 //
+// An Archive keeps failed and slow requests and the functions' log lines on disk (segment.go), under the same rules.
+//
 // A Service combines the Recorders of all nodes for the admin API. Nodes use these routes on the control connection:
 //
 //	GET /traffic        ?q= a selection as JSON -> tables in the encoding of table.go
 //	GET /requests       lines of admin.TailEvent, with empty lines as heartbeats
 //	GET /requests/{id}  an admin.RequestLookup
 //	GET /symptoms       ?function= those whose routes are wanted -> a symptomReport as JSON
+//	POST /erase-logs    ?function= and an admin.Search -> the number of erased entries
 //
-// The asking node names the user's key, and the answering node applies that key's scope. Service.Run owns the only
-// goroutine that outlives a call.
+// The asking node names the user's key, and the answering node applies that key's scope. Service.Run and Archive.Run
+// own the only goroutines that outlive a call.
 package traffic
 
 import (
@@ -35,6 +38,9 @@ type request = edgeproxy.RequestSummary
 // Requests are first appended to one of several batches, and the shared state is locked only once per full batch.
 // Readers flush the batches first, so they see every request that has been observed.
 type Recorder struct {
+	// Archive receives the failed and slow requests. It is optional, and must be set before any use.
+	Archive *Archive
+
 	batches []batch
 
 	mu          sync.Mutex // guards the fields below; acquired after the lock of a batch
@@ -68,8 +74,8 @@ func NewRecorder() *Recorder {
 	}
 }
 
-// Observe records a request. It does not allocate, except for the first requests of a function in each minute, and
-// for new routes.
+// Observe records a request. It does not allocate, except for the first requests of a function in each minute,
+// for new routes, and for failed or slow requests.
 func (r *Recorder) Observe(s edgeproxy.RequestSummary) {
 	b := r.lockBatch()
 	if b.requests = append(b.requests, s); len(b.requests) >= batchSize {
@@ -86,7 +92,7 @@ func (r *Recorder) ObserveEvent(s edgeproxy.RequestSummary) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.Failure != nil {
-		r.recent.add(&s)
+		r.rememberLocked(&s)
 	}
 	for _, f := range r.followers {
 		f.offer(&s)
@@ -132,7 +138,7 @@ func (r *Recorder) flushBatchLocked(b *batch) {
 		open.at(key{function: s.Function, region: string(s.Region), revision: string(s.Revision)}).observe(s)
 		r.totals.observe(s)
 		r.countRouteLocked(s)
-		r.recent.add(s)
+		r.rememberLocked(s)
 		for _, f := range r.followers {
 			f.offer(s)
 		}

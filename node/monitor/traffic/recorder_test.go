@@ -14,7 +14,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
-	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -93,28 +92,6 @@ func TestLiveRequestLogDeliversEachRequestOrCountsItAsDropped(t *testing.T) {
 	}
 	if _, err := r.search(f.match, 0, &follower{}); err == nil {
 		t.Error("too many followers were accepted")
-	}
-}
-
-func TestFailedRequestsAreKeptLongerThanSuccessfulOnes(t *testing.T) {
-	var b recentRequests
-	refusal := &edgeproxy.RequestFailure{Refused: true}
-	b.add(&request{ID: "ok", Function: "shop", Status: 200})
-	b.add(&request{ID: "failed", Function: "shop", Status: 500, Outcome: reqctx.Failed})
-	for i := range 50_000 {
-		b.add(&request{Function: "shop", Status: 200})
-		b.add(&request{Function: "shop", Status: 429, Failure: refusal})
-		b.add(&request{Function: fmt.Sprint("f", i/100), Status: 500, Outcome: reqctx.Failed})
-	}
-	if found := b.find(func(r *request) bool { return r.ID != "" }); len(found) != 1 || found[0].ID != "failed" {
-		t.Errorf("got %+v, want only the failed request", found)
-	}
-	if n := len(b.find(func(*request) bool { return true })); n > maxRecentRequests+maxFailedRequests {
-		t.Errorf("%d requests are kept", n)
-	}
-	b.retain(func(r *request) bool { return r.Function != "shop" })
-	if found := b.find(func(r *request) bool { return r.Function == "shop" }); len(found) > 0 {
-		t.Errorf("%d requests of a dropped function are kept", len(found))
 	}
 }
 

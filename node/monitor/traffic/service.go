@@ -13,9 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
-// Config holds the dependencies of a Service. All fields are required.
+// Config holds the dependencies of a Service. All fields are required unless they say otherwise.
 type Config struct {
 	Self     perigee.NodeClaims
 	Recorder *Recorder
@@ -34,6 +35,9 @@ type Config struct {
 	// Upgrading reports whether the previous process is still serving requests.
 	Upgrading func() bool
 
+	// ForgetLines drops the matching log lines from memory. It is optional.
+	ForgetLines func(match func(*runtime.Line) bool)
+
 	// Clock says whether old statistics may be deleted. It is optional.
 	Clock *clustertime.Clock
 
@@ -45,7 +49,8 @@ type Service struct {
 	cfg   Config
 	cache resultCache
 
-	loaded chan struct{} // closed once Run has read the saved statistics
+	loaded  chan struct{}                // closed once Run has read the saved statistics
+	applied map[string]*perigee.Function // as of the last applyConfiguration; only Run uses it
 }
 
 // New returns a Service. It starts nothing.
@@ -58,6 +63,7 @@ func (s *Service) Handle(mux *http.ServeMux) {
 	mux.Handle("GET /traffic", peercall.MembersOnly(s.serveNodeTraffic))
 	mux.Handle("GET /requests", peercall.MembersOnly(s.serveNodeTail))
 	lookupMethod.Handle(mux, s.serveNodeLookup)
+	eraseMethod.Handle(mux, s.serveNodeErase)
 	symptomsMethod.Handle(mux, s.serveNodeSymptoms)
 }
 
@@ -137,11 +143,18 @@ func (s *Service) load(disk *files) {
 	}
 }
 
-// applyConfiguration forgets the requests of functions that were removed or whose residency now excludes this node.
+// applyConfiguration forgets the requests and lines of functions that were removed or whose residency now excludes this node.
 func (s *Service) applyConfiguration(d *perigee.Desired) {
 	r := s.cfg.Recorder
 	r.flush()
 	here := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self}}
+	s.forgetLines(func(l *runtime.Line) bool {
+		// A first deploy probes its function before the configuration has it.
+		isKnown := d.Functions[l.Function] != nil || s.applied[l.Function] != nil
+		return isKnown && !here.allows(&request{Function: l.Function})
+	})
+	s.applied = d.Functions
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.totals.update(d.Functions)
@@ -155,6 +168,12 @@ func (s *Service) applyConfiguration(d *perigee.Desired) {
 		if !here.allows(&request{Function: function}) {
 			delete(r.uncaught, function)
 		}
+	}
+}
+
+func (s *Service) forgetLines(match func(*runtime.Line) bool) {
+	if s.cfg.ForgetLines != nil {
+		s.cfg.ForgetLines(match)
 	}
 }
 

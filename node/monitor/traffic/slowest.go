@@ -2,21 +2,27 @@ package traffic
 
 import (
 	"cmp"
-	"math"
+	"context"
 	"slices"
 
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement/routestats"
 )
 
-// backlog is Recorder.search for the buffered requests with which a query begins.
-func (s *Service) backlog(match func(*request) bool, q *admin.TailQuery, f *follower) ([]request, error) {
-	if q.Slowest == 0 {
-		return s.cfg.Recorder.search(match, q.Last, f)
+// backlog is find for the requests with which a stream begins.
+func (s *Service) backlog(ctx context.Context, query requestQuery, f *follower) ([]request, *admin.Kept, error) {
+	q := &query.filter.query
+	query.last = q.Last
+	if q.Slowest > 0 {
+		query.last = maxRecentRequests + maxNotableRequests
 	}
-	all, err := s.cfg.Recorder.search(match, math.MaxInt, f)
+	all, kept, err := s.find(ctx, &query, f)
+	if q.Slowest == 0 {
+		return all[max(len(all)-q.Last, 0):], kept, err
+	}
+
 	slices.SortFunc(all, func(a, b request) int { return cmp.Compare(b.Duration, a.Duration) })
-	return firstOfEachRoute(all, q, func(r request) string { return r.Function + " " + routestats.RouteOf(r.Method, r.Path) }), err
+	return firstOfEachRoute(all, q, func(r request) string { return r.Function + " " + routestats.RouteOf(r.Method, r.Path) }), kept, err
 }
 
 // Slowest returns the requests that a query with Slowest selects, slowest first. It reorders events, which must all have

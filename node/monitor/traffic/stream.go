@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,9 @@ const (
 	heartbeatInterval = time.Second
 	peerIdleTimeout   = 5 * time.Second
 	writeTimeout      = 10 * time.Second
+
+	// SearchTimeout limits the wait for a node that still sends heartbeats while it searches its files.
+	SearchTimeout = time.Minute
 )
 
 // localTail sends this node's matching requests to emit, for a client that is connected to the node relay. An empty
@@ -36,21 +40,22 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 	}
 	residency := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self, relay}}
 	omitted := omissions{view: s.cfg.View, self: s.cfg.Self.ID, relay: relay}
-	match := func(r *request) bool {
-		// The other filters come last, or the notice would tell whether an object with some name exists.
-		selected := filter.query.Function == "" || filter.query.Function == r.Function
-		return selected && visible(r.Function) && residency.allows(r) && omitted.allows(r) && filter.matches(r, s.cfg.Self.Region)
+	query := requestQuery{
+		filter:    filter,
+		allows:    func(r *request) bool { return visible(r.Function) && residency.allows(r) && omitted.allows(r) },
+		heartbeat: func() error { return emit(nil) },
 	}
 	var f *follower
 	if filter.query.Follow {
-		f = &follower{match: match}
+		f = &follower{match: s.matcher(&query)}
 		defer s.cfg.Recorder.unfollow(f)
 	}
-	list, err := s.backlog(match, &filter.query, f)
+	list, kept, err := s.backlog(ctx, query, f)
 	if err != nil {
 		return err
 	}
-	if err := emit(append(omitted.appendNotice(s.events(list)), admin.TailEvent{Node: s.cfg.Self.ID, CaughtUp: true})); err != nil || f == nil {
+	events := slices.Insert(s.events(list), 0, admin.TailEvent{Node: s.cfg.Self.ID, Kept: kept})
+	if err := emit(append(omitted.appendNotice(events), admin.TailEvent{Node: s.cfg.Self.ID, CaughtUp: true})); err != nil || f == nil {
 		return err
 	}
 	tick := time.NewTicker(followInterval)
@@ -205,6 +210,7 @@ func (s *Service) readNode(ctx context.Context, p *perigee.Peer, filter *Filter,
 	defer resp.Body.Close()
 	in := bufio.NewScanner(resp.Body)
 	in.Buffer(nil, admin.MaxTailEvent)
+	described := false
 	for caughtUp := false; !caughtUp || filter.query.Follow; idle.Reset(peerIdleTimeout) {
 		if !in.Scan() {
 			return cmp.Or(context.Cause(ctx), in.Err(), errors.New("the node closed the stream"))
@@ -221,7 +227,15 @@ func (s *Service) readNode(ctx context.Context, p *perigee.Peer, filter *Filter,
 			return errors.New(e.Error)
 		}
 		e.Node, caughtUp = p.ID, caughtUp || e.CaughtUp
-		if err := emit([]admin.TailEvent{e}); err != nil {
+		var events []admin.TailEvent
+		if !described && e.Kept == nil {
+			events = append(events, admin.TailEvent{Node: p.ID, Kept: admin.KeptByEarlierRelease()})
+		}
+		described = true
+		if r := e.Request; r == nil || filter.query.Matches(r.Time, r.Host, r.ID, r.Path, r.Reason) { // such a node ignores the search
+			events = append(events, e)
+		}
+		if err := emit(events); err != nil {
 			return err
 		}
 	}

@@ -64,7 +64,8 @@ func (s *Service) Survey(ctx context.Context, key perigee.KeyID, timeout time.Du
 // Failed returns up to n of each node's latest requests to a function that got a 5xx response. It returns none if the
 // function's residency excludes this node.
 func (s *Survey) Failed(ctx context.Context, function string, n int) (requests []*admin.Request) {
-	filter, err := NewFilter(admin.TailQuery{Function: function, Status: []string{"5xx"}, Last: n})
+	recent := admin.Search{Since: time.Now().Add(-time.Hour)}
+	filter, err := NewFilter(admin.TailQuery{Function: function, Status: []string{"5xx"}, Last: n, Search: recent})
 	if err != nil {
 		return nil
 	}

@@ -95,7 +95,7 @@ func (t *clusterTail) run(ctx context.Context) {
 	incoming := make(chan nodeEvents, 256)
 	t.reportWithheld()
 	t.connect(ctx, &readers, incoming)
-	deadline := time.NewTimer(peercall.AskTime)
+	deadline := time.NewTimer(SearchTimeout)
 	defer deadline.Stop()
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
@@ -116,7 +116,7 @@ func (t *clusterTail) run(ctx context.Context) {
 		case <-deadline.C:
 			for id, n := range t.nodes {
 				if !n.caughtUp {
-					t.reportFailure(id, fmt.Errorf("no response within %v", peercall.AskTime))
+					t.reportFailure(id, fmt.Errorf("no response within %v", SearchTimeout))
 				}
 			}
 		case <-tick.C:
@@ -239,7 +239,7 @@ func (t *clusterTail) sendBacklog() {
 }
 
 func (t *clusterTail) send(e admin.TailEvent) {
-	if t.caughtUp || e.Error != "" {
+	if t.caughtUp || e.Error != "" || e.Kept != nil {
 		t.out.write(e)
 	} else {
 		t.held = append(t.held, e)
