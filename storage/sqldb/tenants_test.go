@@ -421,3 +421,16 @@ func TestTenantsDoNotShareTheCachesOfConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestLocatingATenantWithAJurisdictionAsksOnlyTheCatalog(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		w.app("fra-1", firstSQL).catalog("PUT", "/acme?jurisdiction=eu", "201 ")
+
+		began := time.Now() // the clock is simulated
+		p, err := w.node("iad-2").Catalog().Locate(w.t.Context(), tenant.Target{Set: siteSet, Name: "acme"})
+		w.check(err)
+		if took := time.Since(began); took >= oceanDelay || p.Cell != w.find("acme").Cell {
+			w.t.Errorf("the database was located in %v after %v", p.Cell, took)
+		}
+	})
+}

@@ -137,9 +137,19 @@ func (s *Service) mayHold(p Place) bool {
 
 // Locate returns a database with the cell that has it. It waits for other nodes only for a name that this node has not used. Later
 // results come from the cache, which it refreshes in the background, so they may be outdated.
-func (s *Service) Locate(ctx context.Context, t Target) (Place, error) {
+func (s *Service) Locate(ctx context.Context, t Target) (_ Place, err error) {
 	p, cached := s.places.Get(t.key())
-	if !cached || !t.accepts(p) || !s.mayHold(p) {
+	isNew := !cached || !t.accepts(p)
+	if isNew {
+		if p, err = s.Get(ctx, t); err != nil {
+			return Place{}, err
+		}
+		s.places.Add(t.key(), p)
+	}
+
+	// The catalog has the cell in which a database was created. Only one without a jurisdiction can have moved so far from there
+	// that asking costs less than a wrong guess.
+	if (isNew && p.Jurisdiction == "") || !s.mayHold(p) {
 		return s.Find(ctx, t)
 	}
 
