@@ -14,11 +14,15 @@ const (
 	noReport    errorReport = iota
 	inStack                 // continues with indented lines
 	inTraceback             // Python: continues with indented lines, and ends with the exception
+	inPanic                 // Go: continues with the stacks of goroutines, and the guest may have recovered
 	inCrash                 // Go and Rust: continues until the guest exits
 )
 
 // exceptionStart matches the first line of an exception in JavaScript, Java and Python.
 var exceptionStart = regexp.MustCompile(`^(thrown: |Error while running |Uncaught |[\w.]*(Error|Exception)( \[\w+\])?(:|$))`)
+
+// goStackLine matches the lines of a Go panic that are not indented, apart from the heading of a goroutine.
+var goStackLine = regexp.MustCompile(`^(\S+\(.*\)|created by .+|\[signal .+|\.\.\..+ elided\.\.\.|)$`)
 
 // consoleErrorMark begins the output of console.error, which shares its stream with console.warn. It is a color code without an
 // effect, so nodes that do not know it remove it too.
@@ -34,8 +38,11 @@ func (r *errorReport) level(line []byte) slog.Level {
 	}
 
 	switch {
-	case *r == inCrash, starts("panic: "), starts("fatal error: "), starts("thread '") && bytes.Contains(line, []byte("panicked at")):
+	case *r == inCrash, starts("fatal error: "), starts("thread '") && bytes.Contains(line, []byte("panicked at")):
 		*r = inCrash
+	case starts("panic: "), starts("goroutine ") && bytes.HasSuffix(line, []byte("]:")):
+		*r = inPanic
+	case *r == inPanic && goStackLine.Match(line):
 	case starts("Traceback (most recent call last):"):
 		*r = inTraceback
 	case *r != noReport && continuesReport():
