@@ -12,6 +12,9 @@ declare namespace Perigee {
 
   interface Context {
     waitUntil(promise: Promise<unknown>): void;
+    /** Exists for compatibility with Workers, and does nothing. */
+    passThroughOnException(): void;
+    readonly props: Record<string, unknown>;
   }
 
   /** The client's location. Unknown fields are undefined. City and coordinates are those of the nearest region. */
