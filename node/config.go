@@ -99,7 +99,8 @@ type Config struct {
 
 	// Disposable speeds up deploys in a cluster whose nodes share one process and are deleted with it. A deploy then
 	// does not wait for a second copy of the bundle, or for peers to learn about its canary run. Such a cluster is for
-	// development: a client can choose the host that a function sees, and the status has no advice about machines.
+	// development: a client can choose the host that a function sees, OutboundAllow also applies to the rules for any host,
+	// and the status has no advice about machines.
 	Disposable bool
 	// Simulated leaves the advice about machines out of the status, without the other effects of Disposable.
 	Simulated bool

@@ -31,6 +31,8 @@ func (n *Node) initEgress() (err error) {
 		Metrics:   egress.NewMetrics(n.metricsRegistry),
 		Drill:     n.isDrill(),
 		Limits:    limits,
+
+		AllowCoversAnyHost: n.cfg.Disposable,
 	})
 	return err
 }

@@ -89,3 +89,23 @@ func TestAnyTCPHostCoversOnlyPublicAddressesOnItsPort(t *testing.T) {
 		}
 	}
 }
+
+func TestExceptionsCanCoverAnyHostInDevelopment(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
+	guard := Guard{Allow: networks(t, server.Listener.Addr().String())}
+	e := newEgress(t, Config{Resolver: one("mock.test", "127.0.0.1"), Guard: guard, AllowCoversAnyHost: true})
+
+	r, _ := http.NewRequestWithContext(t.Context(), "GET", "http://mock.test:"+port, nil)
+	resp, err := newTransport(t, e, "*").RoundTrip(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+
+	// This check opens no connection.
+	if e.publicGuard.Check(netip.MustParseAddrPort("127.0.0.2:"+port)) == nil {
+		t.Error("an address without an exception is allowed")
+	}
+}

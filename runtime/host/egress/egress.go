@@ -86,6 +86,9 @@ type Config struct {
 	Drill     bool         // denies all connections and DNS queries; functions can still call each other
 	Logger    *slog.Logger // default slog.Default()
 	Metrics   *Metrics     // default: unregistered metrics
+
+	// AllowCoversAnyHost applies Guard.Allow to the rules for any host too, so that they reach a developer's mocks.
+	AllowCoversAnyHost bool
 }
 
 // Egress creates the outbound transports for a node's functions. It is safe for concurrent use.
@@ -113,9 +116,14 @@ func New(c Config) (*Egress, error) {
 		c.Metrics = NewMetrics(nil)
 	}
 
+	publicGuard := c.Guard
+	if !c.AllowCoversAnyHost {
+		publicGuard.Allow, publicGuard.publicOnly = nil, true
+	}
+
 	return &Egress{
 		cfg:          c,
-		publicGuard:  Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true},
+		publicGuard:  publicGuard,
 		requestSlots: newSlots(c.Limits.MaxNodeRequests),
 		connSlots:    newSlots(c.Limits.MaxNodeConns),
 		createdAt:    time.Now(),
