@@ -18,11 +18,11 @@ const engineCompileNoticeDelay = 3 * time.Second
 // engineCompileAnnounced limits the notice to one per process. A later wait has another cause.
 var engineCompileAnnounced atomic.Bool
 
-// progressInterval is the time between two reports of a long compilation.
-const progressInterval = 5 * time.Second
+// progressDelay is how long any other wait may take before the user is told that it goes on.
+const progressDelay = 5 * time.Second
 
-// ReportCompileProgress shows how long the user has been waiting. If mayCompileEngine is set, it also explains the first long
-// wait for the compiler. It does not write to w after stop has returned.
+// ReportCompileProgress says once that a long wait goes on. If mayCompileEngine is set, it explains the first long wait for the
+// compiler instead. It does not write to w after stop has returned.
 func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 	var clearLine string // a terminal may show a pending step
 	if f, ok := suggest.Verbatim(w).(*os.File); ok {
@@ -33,7 +33,7 @@ func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		start, notice, tick := time.Now(), time.Tick(engineCompileNoticeDelay), time.Tick(progressInterval)
+		notice, isLong := time.Tick(engineCompileNoticeDelay), time.After(progressDelay)
 		for {
 			select {
 			case <-quit:
@@ -41,9 +41,10 @@ func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 			case <-notice:
 				if mayCompileEngine && isCompilerRunning() && !engineCompileAnnounced.Swap(true) {
 					fmt.Fprintln(w, clearLine+"compiling the language engine, which happens once on each machine and takes 10 to 25 seconds")
+					return
 				}
-			case <-tick:
-				fmt.Fprintf(w, "%sstill compiling or starting, after %.0f s\n", clearLine, time.Since(start).Seconds())
+			case <-isLong:
+				fmt.Fprintln(w, clearLine+"still compiling or starting")
 			}
 		}
 	}()

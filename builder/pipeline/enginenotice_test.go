@@ -31,7 +31,7 @@ func TestUserIsToldOnceThatInterpreterIsStillCompiling(t *testing.T) {
 			stop := ReportCompileProgress(&out, true)
 			time.Sleep(tt.wait)
 			stop()
-			if strings.Contains(out.String(), "language engine") != tt.notice || strings.Contains(out.String(), "after 55 s") != (tt.wait == time.Minute) {
+			if strings.Contains(out.String(), "language engine") != tt.notice || strings.Count(out.String(), "\n") != int(tt.wait/time.Minute) {
 				t.Errorf("after %v: got %q, want a notice: %v", tt.wait, out.String(), tt.notice)
 			}
 		}

@@ -3,9 +3,12 @@ package dev
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -27,7 +30,7 @@ func (d *session) printRequests(ctx context.Context, members []*devcluster.Membe
 		all.Go(func() {
 			for ctx.Err() == nil {
 				_ = m.Client().Tail(ctx, admin.TailQuery{Node: m.ID(), Follow: true}, func(e admin.TailEvent) error { // ends when the node stops
-					if e.Request != nil {
+					if e.Request != nil && !isWorkflowInternal(e.Request) {
 						fmt.Fprintf(d.Stderr, "%s%s %s %s\n", d.label(e.Request.Function), e.Request.Time.Local().Format(time.TimeOnly), e.Request.ID, display.RequestOutcome(e.Request, false))
 						if e.Request.Millis >= slowRequestMillis && len(e.Request.Parts) > 0 {
 							fmt.Fprintf(d.Stderr, "         spent: %s\n", display.LargestParts(e.Request.Parts))
@@ -45,4 +48,10 @@ func (d *session) printRequests(ctx context.Context, members []*devcluster.Membe
 		cancel()
 		all.Wait()
 	}
+}
+
+// isWorkflowInternal reports whether a request is a successful event of the objects that implement Workflows.
+func isWorkflowInternal(r *admin.Request) bool {
+	_, isWorkflow := perigee.WorkflowOfClass(strings.TrimPrefix(r.Path, "/"))
+	return isWorkflow && r.IsObjectEvent() && r.Status < http.StatusBadRequest
 }

@@ -159,9 +159,15 @@ func Services(m *perigee.Manifest, deployed []*perigee.Manifest, advice string) 
 	}
 
 	for _, callee := range callees {
-		if !found[callee] {
-			lacks = append(lacks, Lack{Text: fmt.Sprintf("%s calls the function %s, which is not deployed: %s", m.Name, callee, advice), Certain: true})
+		if found[callee] {
+			continue
 		}
+
+		step := advice
+		if own := bundle.Counterpart(callee, m.Environment); m.Environment.Name != "" && found[own] {
+			step = fmt.Sprintf(`to call %s instead, list "fn:%[1]s" %s`, own, origin.ListingPlace(m.Environment))
+		}
+		lacks = append(lacks, Lack{Text: fmt.Sprintf("%s calls the function %s, which is not deployed: %s", m.Name, callee, step), Certain: true})
 	}
 	return lacks
 }
