@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/builder/source"
 	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/lang/engine"
 )
 
 // browserHeaders are those of a signed-in user's navigation, with the ones that the gateway adds.
@@ -176,6 +178,34 @@ func TestErrorsOfBindingsNameTheirCallerWithShortStacks(t *testing.T) {
 		if stack := w.Body.String(); err != nil || !strings.Contains(stack, "at appCode") || strings.Contains(stack, "at outer") {
 			t.Errorf("%s: got %v and the stack %s", call, err, stack)
 		}
+	}
+}
+
+func TestRejectionNamesEachLoweredAwait(t *testing.T) {
+	t.Parallel()
+	const script = `import { AsyncLocalStorage } from 'node:async_hooks';
+		const session = new AsyncLocalStorage();
+		function* numbers(c) { const o = { yield: 1 }; yield o.yield + 1; yield c ? yield : 'yield x'; }
+		async function load(query) {
+			await 0;
+			await { then: (resolve, reject) => query().then(resolve, reject) }; // as in a query builder
+		}
+		async function page() {
+			try { await load(() => fetch('http://unreachable/')) } catch (error) { return [...numbers()] + error.stack }
+		}
+		export default async () => new Response(await session.run(1, page));`
+	spec := javaScriptSpec(t, script, source.Options{AsyncStacks: true})
+	spec.Outbound = roundTripperFunc(serveFakeStores)
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "f", spec); err != nil {
+		t.Fatal(err)
+	}
+
+	w, _, err := invoke(t, r, "f", get("/"))
+	stack := engine.SourceMapper(spec.Program.Files)(w.Body.String())
+	want := regexp.MustCompile(`(?s)^2,yield x.*at async load\d* \([\w.]+:6:\d+\)\s+at async page \([\w.]+:9:\d+\)$`)
+	if err != nil || !want.MatchString(stack) {
+		t.Errorf("got %v and the stack %s", err, stack)
 	}
 }
 

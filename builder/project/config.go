@@ -217,16 +217,20 @@ func (p *Project) describeTriggers() {
 	}
 }
 
+func (p *Project) hasAsyncStacks() bool {
+	if p.Manifest.AsyncStacks != nil {
+		return *p.Manifest.AsyncStacks
+	}
+	return p.options.Dev
+}
+
 // finalRuntimeConfig returns the program's configuration with the values from the manifest.
 func (p *Project) finalRuntimeConfig() runtimeConfig {
 	m, config := p.Manifest, p.jsRuntimeConfig
 	config.Name = m.Name
 	config.UTF8Headers = p.platform.HasWranglerConfig
 	config.TicksAreJobs = p.platform.HasWranglerConfig
-	config.ShortStacks = !p.options.Dev
-	if m.AsyncStacks != nil {
-		config.ShortStacks = !*m.AsyncStacks
-	}
+	config.ShortStacks = !p.hasAsyncStacks()
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}

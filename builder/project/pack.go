@@ -221,8 +221,10 @@ func (p *Project) bundlerOptions() source.Options {
 	if m.RunsOnV8() {
 		o.V8 = p.v8Compatibility()
 		o.OnlyObjects = len(m.Objects) > 0
+		o.Inspect = p.options.Inspect
 	}
 	o.NamedFiles = p.namedFilesMode()
+	o.AsyncStacks = p.hasAsyncStacks()
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
 	if mode, ok := m.Env["NODE_ENV"]; ok {
 		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}

@@ -112,6 +112,7 @@ type Options struct {
 	Name    string           // replaces the configured name
 	Regions *perigee.Regions // the regions that placement may name; nil = any
 	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too and .env files apply
+	Inspect bool             // run the function on V8 whatever its manifest says, and include a source map for debuggers
 
 	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
 
@@ -247,6 +248,9 @@ func read(dir, file string, o Options) (*Project, error) {
 	named := m.Source != ""
 	isWritten := func(key string) bool { return doc.Has(key) || doc.Has("environments."+o.Environment.Name+"."+key) }
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
+		if o.Inspect {
+			bundle.MoveToV8(m)
+		}
 		p = &Project{
 			files:               &selection.Cache{},
 			Dir:                 dir,

@@ -48,7 +48,7 @@ func unmaskEmptyAsyncFunc(match []byte) []byte {
 
 // loweredClassPattern matches the first line of a class whose async methods use super. esbuild gives it an inner name,
 // which would replace that of its variable. Frameworks such as agents find objects by the name of their class.
-var loweredClassPattern = regexp.MustCompile(`^ *(?:(?:var|let|const) )?([\w$]+) = class (_this\d*) (?:extends [\w$.]+(?:\([^{}\x60]*\))? )?\{$`)
+var loweredClassPattern = regexp.MustCompile(`^ *(?:(?:var|let|const) )?([\w$]+) += class (_this\d*) (?:extends [\w$.]+(?:\([^{}\x60]*\))? )?\{$`)
 
 func restoreLoweredClassNames(code []byte) []byte {
 	lines := bytes.Split(code, []byte("\n"))
@@ -63,11 +63,15 @@ func restoreLoweredClassNames(code []byte) []byte {
 	return bytes.Join(lines, []byte("\n"))
 }
 
+func needsLowering(script []byte) bool {
+	return bytes.Contains(script, []byte(asyncContextModuleMarker))
+}
+
 // lowerAwait rewrites the async functions of a script that uses AsyncLocalStorage into calls of then, because the
 // engine's await cannot be observed. It returns other scripts unchanged. esbuild cannot lower a top-level await, so the
 // whole script becomes the body of one async function.
-func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
-	if !bytes.Contains(script, []byte(asyncContextModuleMarker)) {
+func lowerAwait(script, sourceMap []byte, masks *nameMasks) (_, _ []byte, err error) {
+	if !needsLowering(script) {
 		return script, sourceMap, nil
 	}
 	script = emptyAsyncFuncPattern.ReplaceAllFunc(script, maskEmptyAsyncFunc)
@@ -86,6 +90,7 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 	if len(r.Errors) > 0 {
 		return nil, nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
+	masks.remove(r.Code)
 	code := asyncReturnPattern.ReplaceAll(restoreLoweredClassNames(r.Code), []byte("${1}perigeeBindThenable($2)"))
 	code = delegatedAwaitPattern.ReplaceAll(code, []byte(`${1}$2 === "return" ? 1 : 2)`))
 	code = generatorResumePattern.ReplaceAll(code, []byte("$1 && $3 === 1$2"))
@@ -97,15 +102,15 @@ func lowerAwait(script, sourceMap []byte) (_, _ []byte, err error) {
 const promiseLibrariesModule = "js/workflows/libraries.ts"
 
 // promiseLibraryEdits find where a package takes a function to call it later. They leave the project's own files alone,
-// whose templates may hold such code for browsers. restoreNames may have put spaces after a name.
+// whose templates may hold such code for browsers. restoreNames may have put a $ and spaces after a name.
 var promiseLibraryEdits = []struct {
 	path, marker string // a module's path and text must contain these
 	pattern      *regexp.Regexp
 	replacement  string
 }{
 	{"node_modules/", ".prototype.then = ", regexp.MustCompile(`(?m)^( *)([\w$]+ *\.prototype)\.then = `), "${1}perigeeBindThen($2).then = "},
-	{"node_modules/p-limit/", "enqueue", regexp.MustCompile(`\b(enqueue\d* *)\(([\w$]+) *, resolve`), "$1(perigeeBindJob($2), resolve"},
-	{"node_modules/p-queue/", "async add(", regexp.MustCompile(`async add\(([\w$]+) *, options\d* *= \{\}\) \{`), "$0 $1 = perigeeBindJob($1);"},
+	{"node_modules/p-limit/", "enqueue", regexp.MustCompile(`\b(enqueue[\d$]* *)\(([\w$]+) *, resolve`), "$1(perigeeBindJob($2), resolve"},
+	{"node_modules/p-queue/", "async add(", regexp.MustCompile(`async add\(([\w$]+) *, options[\d$]* *= \{\}\) \{`), "$0 $1 = perigeeBindJob($1);"},
 }
 
 // bindPromiseLibraries makes packages call each such function in the async context in which they have taken it.

@@ -27,7 +27,7 @@ func TestLoweringMovesEachImportOutOfTheWrapper(t *testing.T) {
 import env2 from "./env.js";
 console.log(await env, env2, 'import env3 from "./env.js";');
 `
-	code, _, err := lowerAwait([]byte(script), []byte(`{"version": 3, "sources": [], "mappings": ""}`))
+	code, _, err := lowerAwait([]byte(script), []byte(`{"version": 3, "sources": [], "mappings": ""}`), newNameMasks([]byte(script)))
 	if err != nil {
 		t.Fatal(err)
 	}

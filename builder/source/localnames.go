@@ -13,12 +13,12 @@ import (
 var localDeclarationPattern = regexp.MustCompile(`^ +(?:const|let) ([\w$]+\d) = (?:async |function|class|\(.*=>)|.\b(?:function\*?|class) ([\w$]+\d)[( ]`)
 
 // restoreLocalNames gives renamed local functions and classes their identifiers back, padded to the same length.
-func restoreLocalNames(lines [][]byte, mappings []lineMappings) {
+func restoreLocalNames(lines [][]byte, mappings []lineMappings, masks *nameMasks) {
 	// A file is a run of lines that starts with the comment that holds its path.
 	start := 0
 	for i := 1; i <= len(lines); i++ {
 		if i == len(lines) || (len(lines[i-1]) == 0 && bytes.HasPrefix(lines[i], []byte("// ")) && startsNewSource(mappings, start, i)) {
-			restoreLocalNamesInFile(lines[start:i], mappings[start:i])
+			restoreLocalNamesInFile(lines[start:i], mappings[start:i], masks)
 			start = i
 		}
 	}
@@ -43,7 +43,7 @@ func sourceOf(byColumn lineMappings) string {
 	return byColumn[0].source
 }
 
-func restoreLocalNamesInFile(lines [][]byte, mappings []lineMappings) {
+func restoreLocalNamesInFile(lines [][]byte, mappings []lineMappings, masks *nameMasks) {
 	originals := renamedLocals(lines, mappings)
 	if len(originals) == 0 {
 		return
@@ -68,8 +68,66 @@ func restoreLocalNamesInFile(lines [][]byte, mappings []lineMappings) {
 		if unsafe[original] {
 			continue
 		}
+		name := masks.mask(original)
 		for _, u := range uses[word] {
-			copy(lines[u.line][u.column:], original+strings.Repeat(" ", len(word)-len(original)))
+			copy(lines[u.line][u.column:], name+strings.Repeat(" ", len(word)-len(name)))
+		}
+	}
+}
+
+// nameMasks carries restored names through lowerAwait, where esbuild would rename them again. Until then, they end in $.
+type nameMasks struct {
+	script   []byte          // before any change
+	isMasked map[string]bool // by original name
+}
+
+// newNameMasks returns nil for a script that is not lowered.
+func newNameMasks(script []byte) *nameMasks {
+	if !needsLowering(script) {
+		return nil
+	}
+	return &nameMasks{script: bytes.Clone(script), isMasked: map[string]bool{}}
+}
+
+// mask returns the identifier that stands for a name. That is the name itself if the script has the mask's text already.
+func (m *nameMasks) mask(name string) string {
+	if m == nil {
+		return name
+	}
+	if _, known := m.isMasked[name]; !known {
+		m.isMasked[name] = len(findMasks(m.script, name)) == 0
+	}
+	if m.isMasked[name] {
+		return name + "$"
+	}
+	return name
+}
+
+// remove replaces the $ of each mask with a space, and likewise any number that esbuild has appended.
+func (m *nameMasks) remove(code []byte) {
+	for name, isMasked := range m.isMasked {
+		if !isMasked {
+			continue
+		}
+		for _, at := range findMasks(code, name) {
+			code[at] = ' '
+			for at++; at < len(code) && '0' <= code[at] && code[at] <= '9'; at++ {
+				code[at] = ' '
+			}
+		}
+	}
+}
+
+// findMasks returns the offset of each $ that follows a name, and does not begin a substitution in a template literal.
+func findMasks(code []byte, name string) (offsets []int) {
+	for at := 0; ; {
+		i := bytes.Index(code[at:], []byte(name+"$"))
+		if i < 0 {
+			return offsets
+		}
+		at += i + len(name)
+		if !bytes.HasPrefix(code[at:], []byte("${")) {
+			offsets = append(offsets, at)
 		}
 	}
 }

@@ -6,6 +6,13 @@ import (
 )
 
 func TestEachKindOfLocalDeclarationGetsItsNameBack(t *testing.T) {
+	t.Run("with await", func(t *testing.T) { testLocalNames(t, "") })
+	t.Run("with lowered await", func(t *testing.T) {
+		testLocalNames(t, "import { AsyncLocalStorage } from 'node:async_hooks'; globalThis.session = new AsyncLocalStorage();")
+	})
+}
+
+func testLocalNames(t *testing.T, prelude string) {
 	dir := write(t, map[string]string{
 		"taken.js": "export const plain = [], arrow = [], later = [], Shape = [], expression = [];",
 		"locals.js": `export function locals() {
@@ -16,7 +23,7 @@ func TestEachKindOfLocalDeclarationGetsItsNameBack(t *testing.T) {
 			const expression = function () {};
 			return [plain, arrow, later, Shape, expression];
 		}`,
-		"app.js": "import * as taken from './taken.js'; import { locals } from './locals.js'; export default () => [taken, locals()];",
+		"app.js": prelude + "import * as taken from './taken.js'; import { locals } from './locals.js'; export default () => [taken, locals()];",
 	})
 	p, err := Bundle(dir, "app.js", Options{})
 	if err != nil {

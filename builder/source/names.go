@@ -48,8 +48,8 @@ func (l lineMappings) at(column int) nameMapping {
 
 // restoreNames gives the program's renamed classes and functions their original name property. It adds no
 // lines, so the source map stays valid apart from the columns of a few declarations. Text inside a template literal has no
-// mappings, so it is never mistaken for a declaration.
-func restoreNames(script, sourceMap []byte) ([]byte, error) {
+// mappings, so it is never mistaken for a declaration. masks may be nil.
+func restoreNames(script, sourceMap []byte, masks *nameMasks) ([]byte, error) {
 	var m struct {
 		Sources, Names []string
 		Mappings       string
@@ -87,7 +87,7 @@ func restoreNames(script, sourceMap []byte) ([]byte, error) {
 			}
 		}
 	}
-	restoreLocalNames(lines, mappings)
+	restoreLocalNames(lines, mappings, masks)
 	declared := topLevelNames(script)
 	for i, byColumn := range mappings {
 		if byColumn != nil {

@@ -3,7 +3,7 @@
 // machine. Package pyproject collects the files of a Python program.
 //
 // A JavaScript bundle contains no file from outside the project (see Root), even through a symbolic link. It contains no
-// absolute paths, and the source map does not include the original text.
+// absolute paths, and the source map does not include the original text. Options.Inspect adds both, for a local debugger.
 package source
 
 import (
@@ -91,6 +91,8 @@ type Options struct {
 
 	OnlyObjects    bool // WebAssembly runs only the Durable Objects, because V8 is set; see deferLoadFailures
 	NoStartupHooks bool // leave out all startup code that is specific to a library
+	AsyncStacks    bool // errors name the awaits that they pass, also where those are lowered; see traceAwaits
+	Inspect        bool // the script for V8 includes a source map for debuggers
 }
 
 // Bundle builds the program whose entry point is file in the project directory dir. Errors include source positions.
@@ -171,7 +173,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	for file := range p.loadedFiles.Range {
 		program.Loaded = append(program.Loaded, file.(string))
 	}
-	return program, program.adaptToEngine(p, name)
+	return program, program.adaptToEngine(p, name, o.AsyncStacks)
 }
 
 // requiredModules returns the optional modules that a program gets whatever its code says.
@@ -341,9 +343,11 @@ func defaultDefines() map[string]string {
 
 // adaptToEngine rewrites the script for the features that the engine lacks. It has to be the last step, because it may
 // remove the comments that tell the modules of a script apart.
-func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
+func (p *Program) adaptToEngine(r *resolver, entryFile string, asyncStacks bool) error {
 	p.unadaptedScript = p.Files[scriptName]
-	script, err := restoreNames(r.linkCommonJS(p.unadaptedScript, p.moduleSizes), p.Files[sourceMapName])
+	script := r.linkCommonJS(p.unadaptedScript, p.moduleSizes)
+	masks := newNameMasks(script)
+	script, err := restoreNames(script, p.Files[sourceMapName], masks)
 	if err != nil {
 		return err
 	}
@@ -357,7 +361,10 @@ func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
 	if p.hasModule(promiseLibrariesModule) {
 		script = bindPromiseLibraries(script)
 	}
-	script, places, err := lowerAwait(script, p.Files[sourceMapName])
+	script, places, err := lowerAwait(script, p.Files[sourceMapName], masks)
+	if err == nil && asyncStacks && needsLowering(p.unadaptedScript) {
+		script, places, err = traceAwaits(script, places)
+	}
 	if err != nil {
 		return err
 	}

@@ -92,6 +92,11 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	warnings := p.v8Warnings(program)
 	program.Notes = append(program.Notes, warnings...)
 
+	sourcesContent := esbuild.SourcesContentExclude
+	if o.Inspect {
+		sourcesContent = esbuild.SourcesContentInclude
+	}
+
 	v := &v8Bundler{resolver: p, files: map[string][]byte{}}
 	r := buildKeepingBarrels(esbuild.BuildOptions{
 		Stdin:          &esbuild.StdinOptions{Contents: v.entryModule(program, file, o), ResolveDir: p.dir, Sourcefile: entryModuleName},
@@ -104,7 +109,7 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 		Define:         map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe"},
 		JSX:            esbuild.JSXAutomatic,
 		Sourcemap:      esbuild.SourceMapExternal,
-		SourcesContent: esbuild.SourcesContentExclude,
+		SourcesContent: sourcesContent,
 		LegalComments:  esbuild.LegalCommentsNone,
 		Loader:         fileLoaders,
 		LogLevel:       esbuild.LogLevelSilent,
@@ -120,7 +125,7 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	for _, f := range r.OutputFiles {
 		output[filepath.Base(f.Path)] = f.Contents
 	}
-	script, err := restoreNames(output[scriptName], output[sourceMapName])
+	script, err := restoreNames(output[scriptName], output[sourceMapName], nil)
 	if err != nil {
 		return err
 	}
@@ -133,6 +138,12 @@ func (p *resolver) addV8(program *Program, file string, o Options) error {
 	program.Files[path.Join(engine.V8Dir, scriptName)] = script
 	program.Files[path.Join(engine.V8Dir, sourceMapName)] = positions
 	program.Files[engine.V8SettingsFile], err = o.V8.settings(script)
+	if err != nil || !o.Inspect {
+		return err
+	}
+
+	comment, err := debuggerSourceMap(output[sourceMapName], p.dir)
+	program.Files[path.Join(engine.V8Dir, scriptName)] = append(script, comment...)
 	return err
 }
 

@@ -81,6 +81,16 @@ func V8Advice(m *perigee.Manifest) string {
 	return `set runtime = "v8" in perigee.toml`
 }
 
+// MoveToV8 makes the edit that V8Advice describes.
+func MoveToV8(m *perigee.Manifest) {
+	m.Runtime = "v8"
+	m.Limits.Fuel = 0
+	m.Warm, m.WarmMore = "", nil
+	if m.Isolation != "single" {
+		m.Isolation = isolationPerRequest
+	}
+}
+
 func hasJavaScriptSource(m *perigee.Manifest) bool {
 	return m.Source != "" && !slices.Contains([]string{".py", ".go"}, path.Ext(m.Source))
 }

@@ -15,7 +15,7 @@ import (
 const sourceMapFileName = "source.js.map"
 
 // SourceMapper returns a function that rewrites positions in a log line from the bundled script to the original source files.
-// Unmapped positions are unchanged. The source map is loaded on first use.
+// It returns "" for a stack frame of Perigee's own code. Other unmapped positions are unchanged. The source map is loaded on first use.
 func SourceMapper(source fs.FS) func(line string) string {
 	read := sync.OnceValue(func() *sourceMap {
 		b, err := fs.ReadFile(source, sourceMapFileName)
@@ -30,7 +30,8 @@ func SourceMapper(source fs.FS) func(line string) string {
 		}
 		hasOnePosition := strings.Count(line, bundledScriptName+":") == 1
 		line = read().translate(line)
-		if hasOnePosition && runtimeFramePattern.MatchString(line) {
+		isGenerated := len(read().lines) > 0 && unmappedFramePattern.MatchString(line)
+		if hasOnePosition && (isGenerated || runtimeFramePattern.MatchString(line)) {
 			return ""
 		}
 		return runtimePrefixPattern.ReplaceAllString(line, "")
@@ -41,6 +42,8 @@ func SourceMapper(source fs.FS) func(line string) string {
 var (
 	// runtimeFramePattern matches a line that is one stack frame, whose name may have a keyword such as "async".
 	runtimeFramePattern = regexp.MustCompile(`^\s*at (?:\S+ ){0,3}\(?perigee:\S+:\d+:\d+\)?\s*$`)
+	// unmappedFramePattern matches a frame that has no source, because the bundler has generated it, as in place of await.
+	unmappedFramePattern = regexp.MustCompile(`^\s+at (?:\S+ ){0,3}\(?(?:\./)?source\.js:\d+:\d+\)?\s*$`)
 	// runtimePrefixPattern matches the position that the engine prints before an uncaught exception.
 	runtimePrefixPattern = regexp.MustCompile(`^perigee:\S+:\d+:\d+:?(?: |$)`)
 )

@@ -29,6 +29,9 @@ func TestSourceMapperDropsOnlyLinesThatAreOneFrameOfTheRuntime(t *testing.T) {
 	for _, c := range [][2]string{
 		{"    at async run (source.js:2:1)\n", ""},
 		{"    at source.js:2:1", ""},
+		{"    at fulfilled source.js:6:24", ""},
+		{"    at __async/< (source.js:6:24)", ""},
+		{"    at step (source.js:1:1)", "    at step (app.ts:1:1)"},
 		{"source.js:2:1 Error: no", "Error: no"},
 		{`{"stack":"Error\n    at run (source.js:2:1)"}`, `{"stack":"Error\n    at run (perigee:runtime:1:1)"}`},
 		{"order 17 failed at run (source.js:2:1)", "order 17 failed at run (perigee:runtime:1:1)"},

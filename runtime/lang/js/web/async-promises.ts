@@ -4,6 +4,7 @@
 // which captures then.
 import { asyncContext, bindFrame, type Frame } from '../runtime/async-context.ts';
 import { define } from './define.ts';
+import { appendAwait } from './stack-trace.ts';
 
 type Reaction = ((value: unknown) => unknown) | null | undefined;
 
@@ -43,5 +44,26 @@ define(Promise, {
   },
 });
 
-// The bundler passes the return value of each async function through this function.
-define(globalThis, { perigeeBindThenable: bindThenable });
+const EngineError = Error;
+let latestAwait: { value: unknown; position: Error } | undefined;
+
+/** With async stacks, the program assigns each value that it awaits (builder/source/awaittrace.go). */
+const awaits = {
+  set value(value: unknown) {
+    latestAwait = { value, position: new EngineError() };
+  },
+
+  /** Returns the reaction to a rejection of an awaited value. */
+  traced(value: unknown, rejected: (reason: unknown) => void): (reason: unknown) => void {
+    const recorded = latestAwait;
+    latestAwait = undefined;
+    if (!recorded || recorded.value !== value) return rejected; // the await is in a package
+    return (reason) => {
+      appendAwait(reason, recorded.position);
+      rejected(reason);
+    };
+  },
+};
+
+// The bundler passes the return value of each async function through perigeeBindThenable.
+define(globalThis, { perigeeBindThenable: bindThenable, perigeeAwait: awaits });

@@ -99,6 +99,22 @@ export function namingCaller<T>(promise: Promise<T>, caller = currentCaller()): 
   return caller ? promise.then(undefined, (error: unknown) => Promise.reject(withCaller(error, caller))) : promise;
 }
 
+/** Bounds the stack of an error that many requests await, as that of a cached promise. */
+const maxStackLines = 60;
+
+/** Appends the frame of a rewritten await to an error's stack. It is the second frame of position. It never throws. */
+export function appendAwait(error: unknown, position: Error): void {
+  try {
+    if (!(error instanceof EngineError) || Error.stackTraceLimit === 0) return;
+    const { stack } = error;
+    const frame = framesOf(engineStack.call(position), 2)[1].replace(/[/<]+@/, '@'); // the generator within a function is f/<
+    const line = '\n    at async ' + frameText(frame);
+    if (typeof stack === 'string' && !stack.includes(line) && stack.split('\n').length < maxStackLines) setStack.call(error, stack + line);
+  } catch {
+    // The program's own getter or Error.prepareStackTrace has failed, and the rejection must still be delivered.
+  }
+}
+
 function traceOf(error: object): string {
   const trace = engineStack.call(error);
   const caller = callers.get(error);
