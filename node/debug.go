@@ -1,5 +1,12 @@
 package node
 
+import (
+	"context"
+	"net"
+
+	"github.com/perigee-edge/perigee"
+)
+
 // publicSettings lists the effective settings that `perigee debug` may publish, by their keys in node.toml. A setting that
 // holds an address, a name, a path or a credential appears only as whether it is set, or as the length of its list.
 func (c *Config) publicSettings() map[string]any {
@@ -44,4 +51,9 @@ func (c *Config) publicSettings() map[string]any {
 		"number of geo_databases":    len(c.GeoDatabases),
 		"number of s3_services":      len(c.S3),
 	}
+}
+
+// DialInspector connects to the inspector of a revision on V8. Only the nodes of `perigee dev --inspect` have one.
+func (n *Node) DialInspector(ctx context.Context, id perigee.RevisionID) (net.Conn, error) {
+	return n.replicator.DialInspector(ctx, id)
 }

@@ -42,7 +42,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"commands reach this cluster. Each run has its own ports and data. It has one node, unless you pass --regions\n" +
 			"or the manifest has placement rules. With several projects, $PERIGEE_URL is the first one, and a function\n" +
 			"named my-api is at $PERIGEE_URL_MY_API.",
-		Example:    "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev web api\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
+		Example:    "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev web api\n  perigee dev --inspect                # for Chrome's DevTools or VS Code\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		SuggestFor: []string{"test", "serve"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.Stdout, d.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
@@ -56,8 +56,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 			}
 
 			lacksManifests := len(args) > 0 && !slices.ContainsFunc(args, hasManifest)
-			if lacksManifests && !d.Tour && d.DefaultRegions {
-				d.Regions = d.Regions[:1] // a single node reloads faster
+			if (lacksManifests || d.InspectorPort != "") && !d.Tour && d.DefaultRegions {
+				d.Regions = d.Regions[:1] // a single node reloads faster, and has one process for a debugger
 			}
 			if err := checkDevFlags(&d, listen); err != nil {
 				return err
@@ -76,6 +76,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.StringVar(&dataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for each project, beside the saved contexts)")
+	f.StringVar(&d.InspectorPort, "inspect", "", "run JavaScript on V8, on one node and without timeouts, and accept a debugger at this `PORT` of 127.0.0.1")
+	f.Lookup("inspect").NoOptDefVal = "9229"
 	f.BoolVar(&d.NoBuild, "no-build", false, "skip the project's build, and reload when its output changes")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
@@ -126,6 +128,9 @@ func checkDevFlags(d *dev.Config, listen string) (err error) {
 	}
 	if d.Tour && d.NoBuild {
 		return usageErrorf("--tour builds its function: leave out --no-build")
+	}
+	if d.InspectorPort != "" && (d.Tour || len(d.Regions) > 1) {
+		return usageErrorf("--inspect needs a single node: leave out --tour and --regions")
 	}
 	if d.ExitAfterTour && !d.Tour {
 		return usageErrorf("--once requires --tour")

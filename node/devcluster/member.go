@@ -149,3 +149,8 @@ func (f *Cluster) runAgain(m *Member, https string) error {
 	}
 	return f.runNode(m, socket, https)
 }
+
+// DialInspector connects to the inspector of a revision on V8. See workerd.Executable.Inspect.
+func (m *Member) DialInspector(ctx context.Context, id perigee.RevisionID) (net.Conn, error) {
+	return m.currentRun.Load().node.DialInspector(ctx, id)
+}

@@ -26,6 +26,16 @@ type Info struct {
 type FunctionInfo struct {
 	Name string `json:"name"`
 	URL  string `json:"url"` // for plain HTTP
+
+	Inspector string `json:"inspector,omitempty"` // the WebSocket for a debugger
+}
+
+func (f *function) info() FunctionInfo {
+	info := FunctionInfo{Name: f.name, URL: f.localURL()}
+	if f.isInspected {
+		info.Inspector = "ws://" + f.session.inspector.address(f.name)
+	}
+	return info
 }
 
 // NodeInfo describes one node of a session.
@@ -42,7 +52,7 @@ func (d *session) printAddresses() error {
 	for _, f := range d.functions {
 		if f.proxy != nil {
 			a.FunctionURL = cmp.Or(a.FunctionURL, f.proxy.address)
-			a.Functions = append(a.Functions, FunctionInfo{Name: f.name, URL: f.proxy.address})
+			a.Functions = append(a.Functions, f.info())
 		}
 	}
 
@@ -61,6 +71,9 @@ func (d *session) printAddresses() error {
 	fmt.Fprintln(d.Stdout)
 	for _, f := range a.Functions {
 		fmt.Fprintf(d.Stdout, "open:    %s\n", strings.TrimSpace(f.URL+" "+d.label(f.Name)))
+		if f.Inspector != "" {
+			fmt.Fprintf(d.Stdout, "debug:   %s (open chrome://inspect, or attach VS Code)\n", f.Inspector)
+		}
 	}
 	if a.CurlCommand != "" {
 		fmt.Fprintf(d.Stdout, "try it:  %s\n", a.CurlCommand)

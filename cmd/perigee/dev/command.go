@@ -18,7 +18,7 @@ func (d *session) runCommand(ctx context.Context) error {
 		if err := failures[f]; err != nil {
 			errs = append(errs, fmt.Errorf("%s%w", d.label(f.name), err))
 		}
-		functions = append(functions, FunctionInfo{Name: f.name, URL: f.localURL()})
+		functions = append(functions, f.info())
 	}
 	if len(errs) > 0 {
 		return errors.Join(errs...)

@@ -66,6 +66,9 @@ func (f *function) deploy(ctx context.Context) {
 	if s, _, ferr := d.cluster.Operator().Function(ctx, f.name); ferr == nil {
 		stays = fmt.Sprintf("revision %s stays live", s.Live.ID)
 	}
+	if f.isInspected && !f.wasLive {
+		err = fmt.Errorf("%w\nnote: --inspect runs %s on V8; if it runs only without that flag, %s", err, f.name, nativeDebuggingAdvice)
+	}
 	fmt.Fprintf(d.Stderr, "%v\n%s%s; fix the error and save to retry\n", err, d.label(f.name), stays)
 }
 
@@ -125,6 +128,9 @@ func (f *function) tryDeploy(ctx context.Context) error {
 	f.isCurrent = true
 	fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
 	f.proxy.setDeployResult(nil)
+	if f.isInspected {
+		d.inspector.setRevision(s.Name, s.Live.ID)
+	}
 	if d.addressesPrinted && !d.examplePrinted && d.PrintJSON == nil {
 		d.examplePrinted = true
 		fmt.Fprintf(d.Stdout, "try it:  %s\n", d.exampleCurlCommand())
@@ -143,7 +149,7 @@ func (f *function) build(ctx context.Context) (*project.Project, *bundle.Archive
 	}
 
 	o := d.projectOptions()
-	o.History = &f.history
+	o.History, o.Inspect = &f.history, f.isInspected
 	p, archive, err := pipeline.Build(ctx, f.Dir, o, !d.NoBuild, d.Stderr)
 	if f.sources != nil {
 		f.sources.endBuild(cmp.Or(p, f.project), err, d.Stderr)
@@ -163,6 +169,9 @@ func (f *function) adaptManifest(p *project.Project) {
 		notes = io.Discard
 	}
 
+	if d.inspector != nil {
+		adaptToDebugger(notes, m)
+	}
 	servePrivateLocally(notes, m)
 	f.setLocalURL(m)
 	standInForOwners(notes, m, d.cluster.Members()[0].View().Desired)

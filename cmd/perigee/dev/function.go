@@ -24,6 +24,8 @@ type function struct {
 	Project
 	session *session
 
+	isInspected bool // it runs on V8 for a debugger; this is set before the first deploy
+
 	name      string         // from the last valid manifest; guarded by session.deploying
 	proxy     *functionProxy // nil in a tour
 	watcher   *watcher
@@ -56,7 +58,7 @@ func (d *session) loadFunctions() error {
 		}
 		d.functions = append(d.functions, f)
 
-		if d.DefaultRegions && !d.Tour {
+		if d.DefaultRegions && !d.Tour && d.InspectorPort == "" {
 			d.Regions = withRequiredRegions(d.Regions, &p.Manifest.Placement)
 		}
 	}

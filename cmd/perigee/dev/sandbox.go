@@ -22,13 +22,15 @@ type lazySandbox struct {
 	logger *slog.Logger
 	stderr io.Writer
 
+	workerd *workerd.Executable // nil = the machine's, without an inspector
+
 	mu      sync.Mutex // guards service
 	service *sandbox.Service
 }
 
 // config sets no real memory budget, because the limits are not enforced here.
 func (s *lazySandbox) config() worker.ContainerConfig {
-	return worker.ContainerConfig{Socket: s.socket, Memory: 1024 * perigee.GiB, StartService: s.start}
+	return worker.ContainerConfig{Socket: s.socket, Memory: 1024 * perigee.GiB, StartService: s.start, Workerd: s.workerd}
 }
 
 func (s *lazySandbox) start(ctx context.Context) (err error) {

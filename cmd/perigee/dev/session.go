@@ -45,6 +45,7 @@ type Config struct {
 	Address             Address
 	RouteHost           bool     // functions see the HTTPS address of their first route instead of the browser's
 	OutboundAllow       []string // outbound_allow of the nodes
+	InspectorPort       string   // port of the loopback address for debuggers; "" = none, "0" = a free one
 	StateFile           string   // file that preserves buckets and queues between runs; "" = none
 	NoBuild             bool     // run neither build commands nor build scripts
 	Verbose             bool     // print the nodes' logs
@@ -68,9 +69,10 @@ type session struct {
 	startedAt        time.Time
 	functions        []*function // in the order of Projects
 	cluster          *devcluster.Cluster
-	caFile           string // path of the certificate that clients must trust
-	dashboardURL     string // sign-in link of the dashboard
-	addressesPrinted bool   // the addresses have been printed
+	inspector        *inspector // nil without InspectorPort
+	caFile           string     // path of the certificate that clients must trust
+	dashboardURL     string     // sign-in link of the dashboard
+	addressesPrinted bool       // the addresses have been printed
 
 	// deploying is held during a deploy, so that the output of two builds does not mix. It also guards examplePrinted.
 	deploying      sync.Mutex
@@ -90,6 +92,12 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	if err := d.Address.checkHTTPSPorts(d.Port, len(d.Regions)); err != nil {
 		return err
+	}
+	if d.InspectorPort != "" {
+		if err := d.openInspector(ctx); err != nil {
+			return err
+		}
+		defer d.inspector.listener.Close()
 	}
 
 	if d.Context != ContextName {
@@ -125,6 +133,9 @@ func (d *session) run(ctx context.Context) (err error) {
 	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(first), "node"), strings.Join(first, ", "))
 	containers := &lazySandbox{socket: filepath.Join(tmp, "sandbox"), logger: logger, stderr: d.Stderr}
 	defer containers.close()
+	if d.inspector != nil {
+		containers.workerd = d.inspector.workerd
+	}
 	d.cluster, err = devcluster.Start(ctx, devcluster.Config{
 		Dir:           tmp,
 		CodeDir:       code,
@@ -181,6 +192,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		if err := d.startProxies(ctx); err != nil {
 			return err
 		}
+	}
+	if d.inspector != nil {
+		go d.inspector.serve(ctx, d.cluster.Members()[0])
 	}
 	if d.Command != nil {
 		return d.runCommand(ctx)

@@ -62,6 +62,13 @@ func newChild(files fs.FS, spec sandbox.Spec) (box, error) {
 }
 
 func (c *child) Start(context.Context) error {
+	events, err := os.Create(c.eventFile())
+	if err != nil {
+		return err
+	}
+	defer events.Close()
+	c.cmd.ExtraFiles = []*os.File{events}
+
 	started := make(chan error)
 	go func() {
 		defer close(c.done)
@@ -100,6 +107,9 @@ func (c *child) Dial(_ context.Context, port int) (net.Conn, error) {
 func (c *child) Listen(port int) (net.Listener, error) { return osnet.ListenUnix(c.socket(port)) }
 
 func (c *child) socket(port int) string { return filepath.Join(c.cmd.Dir, strconv.Itoa(port)) }
+
+// eventFile receives what the process writes to its file descriptor 3.
+func (c *child) eventFile() string { return filepath.Join(c.cmd.Dir, "events") }
 
 // Only the sandbox service can answer the remaining questions.
 

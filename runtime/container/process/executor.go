@@ -14,6 +14,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"net"
 	"net/http"
 	"slices"
 	"sync"
@@ -25,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime/container/spool"
+	"github.com/perigee-edge/perigee/runtime/container/workerd"
 	"github.com/perigee-edge/perigee/runtime/host/egress"
 )
 
@@ -177,6 +179,25 @@ func (e *Executor) Start(ctx context.Context, id perigee.RevisionID) error {
 		return runtime.ErrNotLoaded
 	}
 	return p.awaitReady(ctx)
+}
+
+// DialInspector connects to the inspector of a revision's child process, which it starts if necessary.
+func (e *Executor) DialInspector(ctx context.Context, id perigee.RevisionID) (net.Conn, error) {
+	p := e.poolOf(id)
+	if p == nil {
+		return nil, runtime.ErrNotLoaded
+	}
+	g := p.acquire(ctx)
+	if g.err != nil {
+		return nil, g.err
+	}
+	defer p.release(g.instance)
+
+	c, ok := g.instance.box.(*child)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	return workerd.DialInspector(ctx, c.eventFile())
 }
 
 // Stop takes the ready instances of a revision out of service. They finish their requests, and the next request starts another.

@@ -11,11 +11,15 @@ import (
 
 // Command returns the arguments that serve a configuration. The process reads the result of Input from its standard input.
 func (e *Executable) Command(configFile string) []string {
-	program := sandboxPath
-	if e.Layer == nil {
-		program = e.Path
+	args := []string{"serve", "--env-file", "/dev/stdin", configFile}
+	if e.Layer != nil {
+		return append([]string{sandboxPath}, args...)
 	}
-	return []string{program, "serve", "--env-file", "/dev/stdin", configFile}
+
+	if e.Inspect {
+		args = append(args, "--inspector-addr", "127.0.0.1:0", "--control-fd", "3") // with a Unix socket, workerd does not finish its start
+	}
+	return append([]string{e.Path}, args...)
 }
 
 // inputEscapes hides the characters that workerd interprets between single quotes. In JSON they occur only in strings.

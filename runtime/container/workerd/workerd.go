@@ -45,6 +45,9 @@ type Executable struct {
 	// Layer returns the base layer for the sandbox service. If it is nil, workerd runs as a plain child process, which is
 	// acceptable only in development.
 	Layer func() (sandbox.Layer, error)
+
+	// Inspect lets each plain child process accept a debugger; see DialInspector. It has no effect in the sandbox service.
+	Inspect bool
 }
 
 // InstallPath returns where the current user installs workerd.
