@@ -45,7 +45,7 @@ func CheckNewJurisdiction(v *perigee.View, caller *perigee.Manifest, t ObjectTar
 	if j == objectid.Anywhere || m.PlacesObjects() || ResidesIn(policy, j.Group(), v.Desired.Regions) {
 		return nil
 	}
-	return fmt.Errorf("the jurisdiction %q is not available, because the objects of %s run at its primary, which may be elsewhere: "+
+	return fmt.Errorf("the jurisdiction %q is not available, because the objects or tenants of %s stay at its primary, which may be elsewhere: "+
 		"set object_placement = %q or placement.residency = [%q] in its perigee.toml", j, t.Function, perigee.ObjectsNearUsers, j.Group())
 }
 

@@ -23,8 +23,8 @@ func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
 		directory, _ := registry.Directory(c.Jurisdiction())
 		switch j := key.Jurisdiction(); {
 		case next.Live.Manifest.Replication == perigee.ReplicationAsync && (live == nil || live.Live.Manifest.Replication != perigee.ReplicationAsync):
-			return fmt.Errorf("the Durable Objects of %s are in several cells, and a failover that loses writes could give an object two owners: remove replication = %q, "+
-				"or first deploy object_placement = \"primary\" and wait until `perigee objects cells %[1]s` lists only cell 0; a cell stays while it has objects with a jurisdiction, or stored objects have unique IDs from it", next.Name, perigee.ReplicationAsync)
+			return fmt.Errorf("the Durable Objects or tenants of %s are in several cells, and a failover that loses writes could give one of them two owners: remove replication = %q, "+
+				"or first deploy object_placement = \"primary\" and wait until `perigee objects cells %[1]s` lists only cell 0; a cell stays while it has objects or tenants with a jurisdiction, or stored objects have unique IDs from it", next.Name, perigee.ReplicationAsync)
 		case c.Jurisdiction() == 0:
 		case directory == 0 && !manifest.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions):
 			return fmt.Errorf("the primary of %s records where its Durable Objects or tenants with the jurisdiction %q are: keep placement.residency within %s, or deploy under another name", next.Name, j, j.Group())

@@ -338,7 +338,7 @@ func (s *CellService) awaitMembers(ctx context.Context, key Key, group uint64) e
 func (s *CellService) cellWarnings(function string) (warnings []string) {
 	for entry, err := range s.failures.Range {
 		if r := entry.(cellRequest); Main(r.function).isSelectedBy(function) {
-			warnings = append(warnings, fmt.Sprintf("%s cannot create a cell for the Durable Objects of %s on %s, and keeps trying: %v", s.cfg.Self.ID, r.function, r.anchor, err))
+			warnings = append(warnings, fmt.Sprintf("%s cannot create a cell for the Durable Objects or tenants of %s on %s, and keeps trying: %v", s.cfg.Self.ID, r.function, r.anchor, err))
 		}
 	}
 	return warnings

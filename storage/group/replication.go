@@ -145,7 +145,7 @@ func replicationWarning(v *perigee.View, key Key, status replica.Status, target 
 		return ""
 	}
 	if fn.Live.Manifest.Replication == perigee.ReplicationAsync && len(status.Settings.Cells.Ready()) > 0 {
-		return fmt.Sprintf("the state of %s replicates synchronously while the IDs of some Durable Objects need further cells: delete those objects, or remove replication = %q", key, perigee.ReplicationAsync)
+		return fmt.Sprintf("the state of %s replicates synchronously while some Durable Objects or tenants need further cells: delete them, or remove replication = %q", key, perigee.ReplicationAsync)
 	}
 	return survivalWarning(v, key, fn, status)
 }

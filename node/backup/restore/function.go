@@ -163,7 +163,7 @@ func (f *functionRestore) keepSynchronous(ctx context.Context) bool {
 		return false
 	}
 
-	f.Warn("%s is restored without replication = %q, because its Durable Objects are now in several cells", f.Function, perigee.ReplicationAsync)
+	f.Warn("%s is restored without replication = %q, because its Durable Objects or tenants are now in several cells", f.Function, perigee.ReplicationAsync)
 	f.manifest.Replication = ""
 	return true
 }

@@ -156,7 +156,7 @@ func (c *Cell) Problems() (texts []string) {
 		texts = append(texts, fmt.Sprintf("places no new objects near their users, because %d moves wait for backups or replicas", maxSealedObjects))
 	}
 	if s := c.seen.Load(); s != nil && s.SetBack > 0 && time.Since(time.UnixMilli(s.SetBackAt)) < time.Hour {
-		texts = append(texts, fmt.Sprintf("found at %s that %d of the Durable Objects may be empty or outdated, because a cell was promoted, reset, restored or reinstated; "+
+		texts = append(texts, fmt.Sprintf("found at %s that %d of the Durable Objects or tenants may be empty or outdated, because a cell was promoted, reset, restored or reinstated; "+
 			"recover them from a set-aside copy with `perigee state export --id` and `perigee state import`, or from a backup with `perigee restore --function`; "+
 			"its node's log has examples, and this warning ends after an hour", time.UnixMilli(s.SetBackAt).UTC().Format(time.RFC3339), s.SetBack))
 	}
