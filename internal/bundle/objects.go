@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -58,6 +59,8 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		namespace := cmp.Or(class.Namespace, name)
 		if class.Namespace != "" && !objectNamespacePattern.MatchString(namespace) {
 			c.addProblem(key+".namespace", "%s is not a valid namespace: use the name that the class had first", quote(namespace))
+		} else if _, taken := manifest.TenantsIn(m, namespace); taken {
+			c.addProblem(key+".namespace", "%s holds the databases of tenants: give their [sql] table another name", quote(namespace))
 		} else if other := classByNamespace[namespace]; other != "" {
 			c.addProblem(key, "the class %s has the namespace %s too: after a rename, keep only the table of the new name", other, quote(namespace))
 		}
@@ -99,7 +102,7 @@ func (c *manifestChecker) checkObjectPlacement(m *perigee.Manifest) {
 	switch {
 	case m.ObjectPlacement != perigee.ObjectsNearUsers:
 	case m.Replication == perigee.ReplicationAsync:
-		c.addProblem(key, `objects cannot move with replication = "async", because a failover could undo half of a move: remove one of the two keys`)
+		c.addProblem(key, `objects and tenants cannot move with replication = "async", because a failover could undo half of a move: remove one of the two keys`)
 	case !m.UsesCells():
 		c.addProblem(key, "the function implements no Durable Object class and has no database with many = true: remove this key, or set it in the function that does")
 	}

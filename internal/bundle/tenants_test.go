@@ -31,3 +31,17 @@ func TestKeysOfTenantsAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestClassCannotShareTheNamespaceOfTenants(t *testing.T) {
+	for _, many := range []bool{false, true} {
+		var checker manifestChecker
+		checker.checkObjects(&perigee.Manifest{
+			Source:  "worker.js",
+			SQL:     map[string]perigee.Database{"tenants": {Many: many}},
+			Objects: map[string]perigee.ObjectClass{"Room": {Namespace: perigee.TenantNamespace("tenants")}},
+		})
+		if err := checker.problems.Err(); (err != nil) != many {
+			t.Errorf("with many = %t: %v", many, err)
+		}
+	}
+}
