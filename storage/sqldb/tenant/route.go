@@ -61,6 +61,9 @@ func (s *Service) Route(ctx context.Context, t Target, attempt func(Place) error
 			s.places.Add(t.key(), p)
 		}
 		if redirect, ok := errors.AsType[*Redirect](err); !ok || !redirect.Absent {
+			if err != nil && cached {
+				go s.forgetIfErased(t, p)
+			}
 			return err
 		}
 
@@ -69,6 +72,16 @@ func (s *Service) Route(ctx context.Context, t Target, attempt func(Place) error
 		if absences == maxAbsences || !backoff.Sleep(ctx, time.Duration(absences)*absencePause) {
 			return sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.Unavailable, "the database %s is in the catalog, but no cell has its data: restore it from a backup, or erase it", t)
 		}
+	}
+}
+
+// forgetIfErased compares a cached place with the catalog after a failure. The cell of an erased database may never answer again.
+func (s *Service) forgetIfErased(t Target, cached Place) {
+	ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), routePatience)
+	defer cancel()
+	rows, err := s.query(ctx, t.Set, statement(selectByKey+" AND id = ?", t.Name, cached.id()))
+	if err == nil && len(rows) == 0 {
+		s.places.Remove(t.key())
 	}
 }
 

@@ -12,7 +12,7 @@
 // before it opens the file, and Service.Explain after a failure.
 //
 // Operations on a whole database travel to the leader of its cell as POST /tenant/CELL/OPERATION. The package's goroutines end
-// with the creation of a cell, the refresh of a location, or the job that cleans a catalog up.
+// with the creation of a cell, the check of a cached location, or the job that cleans a catalog up.
 package tenant
 
 import (
@@ -124,9 +124,25 @@ func New(c Config) *Service {
 		Decode:      s.receive,
 		Serve:       s.serve,
 		Upkeep:      s.upkeep,
+		Expire:      s.expire,
 	}
 	c.Groups.Register(s.kind)
 	return s
+}
+
+// expire implements group.Kind.Expire. It forgets the upkeep of removed functions, such as previews.
+func (s *Service) expire(time.Time) {
+	functions := s.cfg.View().Desired.Functions
+	for set := range s.clean.Range {
+		if functions[set.(Set).Function] == nil {
+			s.clean.Delete(set)
+		}
+	}
+	for key := range s.searched.Range {
+		if functions[key.(group.Key).Function] == nil {
+			s.searched.Delete(key)
+		}
+	}
 }
 
 // upkeep implements group.Kind.Upkeep.
