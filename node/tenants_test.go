@@ -38,6 +38,14 @@ func TestCommandsKeepTheCatalogOfTenantsConsistent(t *testing.T) {
 		}
 	}
 
+	t.Log("the stored catalog keeps the key many after its revisions are gone")
+	_, err := f.Operator().Remove(ctx, "sites")
+	noError(t, err)
+	sites.SQL = map[string]perigee.Database{"tenants": {}}
+	if _, _, err := deployAs(ctx, f.Operator(), sites); err == nil || !strings.Contains(err.Error(), "it was stored with many = true") {
+		t.Fatalf("a deploy without the key: %v", err)
+	}
+
 	t.Log("the deletion of an unused catalog takes its databases along")
 	deploy(t, f, pack(t, "sites", nil, perigee.Policy{}))
 	eventually(t, time.Minute, "the deletion", func() error { return catalog.db.Delete(ctx) })

@@ -59,6 +59,27 @@ func (s *Service) MigrateRevision(ctx context.Context, declared *perigee.Manifes
 	})
 }
 
+// ErrHidesData means that a database was stored with another value of the key many.
+var ErrHidesData = errors.New("changing many would hide its data")
+
+// CheckStored returns ErrHidesData if the database [sql.NAME] of a manifest has tables that a revision with another value of many has
+// left. Any other error means that it cannot be read.
+func (s *Service) CheckStored(ctx context.Context, declared *perigee.Manifest, name string) error {
+	stored, many := manifest.StoredName(declared.SQL, name), declared.SQL[name].Many
+	m := s.newMigrator(ctx, declared.Name, stored, "")
+	defer m.conn.Close()
+
+	query := "SELECT 1 FROM sqlite_schema WHERE tbl_name = ? LIMIT 1"
+	if many {
+		query = "SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND tbl_name != ? LIMIT 1"
+	}
+	tables, err := m.query(query, tenant.CatalogTable)
+	if err != nil || len(tables) == 0 {
+		return err
+	}
+	return fmt.Errorf("it was stored with many = %t, and %w: choose another name, or first delete it with `perigee sql rm %s %s`", !many, ErrHidesData, declared.Name, stored)
+}
+
 // bundledMigrations has the migrations of one database in a bundle.
 type bundledMigrations struct {
 	files  []sqlapi.Migration
@@ -111,7 +132,8 @@ type migrator struct {
 	creates            bool // the table is created even if no migration is pending, so that the database has a page
 	rollsBack          bool // the migrations are only tried, in a catalog
 
-	schema uint64 // the pagedb.File.Schema that the latest query has seen
+	schema uint64          // the pagedb.File.Schema that the latest query has seen
+	locked databaseVersion // on which the transaction has begun
 }
 
 func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
@@ -129,12 +151,14 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	}
 
 	// The report needs this response's bookmark and size. The primary confirms them only if BEGIN is not alone.
-	start := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
+	start, schema := m.conn.runForSchema(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
 	if start.Error != nil {
 		return report, start.Error
 	}
+	m.locked = databaseVersion{schema, start.Bookmark}
+
 	pending, err := m.pending(all) // another deploy may have come first
-	if err == nil && (m.needsEmptyDatabase || m.rollsBack) {
+	if err == nil && m.needsEmptyDatabase {
 		err = m.checkEmpty()
 	}
 	if err != nil || (len(pending) == 0 && !m.creates) {
@@ -186,11 +210,8 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 
 func (m *migrator) checkEmpty() error {
 	tables, err := m.query("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND tbl_name != ? LIMIT 1", tenant.CatalogTable)
-	switch {
-	case err != nil || len(tables) == 0:
+	if err != nil || len(tables) == 0 {
 		return err
-	case m.rollsBack:
-		return errors.New("it has tables from a revision without many = true, which that key would hide: choose another name, or delete that database with `perigee sql rm`")
 	}
 	return errHasTables
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"sync"
+	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/singleflight"
@@ -36,6 +37,7 @@ type Tenants struct {
 	set      tenant.Set
 
 	schemas   *lru.Cache[string, uint64] // by tenant: a schema that has the migrations
+	failures  *lru.Cache[string, failedMigration]
 	migrating singleflight.Group
 
 	mu         sync.Mutex // guards migrations
@@ -56,6 +58,7 @@ func (s *Service) Tenants(rev *perigee.Revision, name string) *Tenants {
 		set:      tenant.Set{Function: m.Name, Database: manifest.StoredName(m.SQL, name)},
 	}
 	t.schemas, _ = lru.New[string, uint64](tenant.CacheSize) // the size is positive
+	t.failures, _ = lru.New[string, failedMigration](tenant.CacheSize)
 	return t
 }
 
@@ -90,6 +93,7 @@ func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates boo
 	}
 
 	var m *migrator
+	began := time.Now()
 	open := func() *migrator {
 		m = t.newMigrator(ctx, target)
 		m.creates = creates
@@ -108,10 +112,16 @@ func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates boo
 		break
 	}
 
-	if err != nil {
-		return report, 0, errMigration(target, err)
+	if err == nil {
+		t.failures.Remove(target.Name)
+		return report, m.schema, nil
 	}
-	return report, m.schema, nil
+
+	failure := errMigration(target, err)
+	if failure.Reason == "" && m.locked != (databaseVersion{}) {
+		t.failures.Add(target.Name, failedMigration{err: failure, version: m.locked, at: time.Now(), took: time.Since(began)})
+	}
+	return report, 0, failure
 }
 
 func (t *Tenants) newMigrator(ctx context.Context, target tenant.Target) *migrator {
@@ -168,6 +178,10 @@ func (t *Tenants) requiredSchema(ctx context.Context, target tenant.Target) (uin
 	result := t.migrating.DoChan(target.Name+"/"+target.Jurisdiction, func() (any, error) {
 		ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), t.revision.OriginalID()), adminTimeout)
 		defer cancel()
+		if err := t.recentFailure(ctx, target); err != nil {
+			return uint64(0), err
+		}
+
 		report, schema, err := t.migrate(ctx, target, false)
 		if err == nil && len(report.Applied) > 0 {
 			_, schema, err = t.migrate(ctx, target, false)
