@@ -225,7 +225,14 @@ func TestJurisdictionWorksAfterItsDirectoryHasRetired(t *testing.T) {
 // setAside promotes a cell on fra-3, and returns the copy that fra-1 has set aside.
 func (w *retiringWorld) setAside(key group.Key) (id string) {
 	time.Sleep(5 * time.Second) // all replicas are current, and the alarms have run
-	w.check(w.node("fra-3").cfg.Groups.Promote(w.t.Context(), key, true))
+
+	// If fra-1 missed only one promotion, it would know that its copy has no write of its own, and discard it.
+	w.Stop("fra-1")
+	for _, node := range []perigee.NodeID{"fra-3", "fra-2", "fra-3"} {
+		w.check(w.node(node).cfg.Groups.Promote(w.t.Context(), key, true))
+		time.Sleep(15 * time.Second)
+	}
+	w.start("fra-1")
 	time.Sleep(15 * time.Second)
 	return w.node("fra-1").cfg.Groups.Report(key.String()).SetAside[0].ID
 }

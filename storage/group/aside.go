@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
-// AsideCopy is a copy of a function's state that another one has superseded. It stays until an operator decides its fate.
+// AsideCopy is a copy of a function's state that another one has superseded. Unless it is redundant, an operator decides its fate.
 type AsideCopy struct {
 	Function string       `json:"function"`
 	ID       string       `json:"id"` // unique on its node
@@ -51,7 +51,7 @@ func unusedCopies(st *Storage, function string) []replica.Stored {
 
 func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (list []AsideCopy) {
 	for _, stored := range setAsideCopies(st, "") {
-		if !KeyNamed(stored.Name).isSelectedBy(function) {
+		if !KeyNamed(stored.Name).isSelectedBy(function) || s.isRedundant(v, stored) { // maintenance deletes the latter
 			continue
 		}
 		c := AsideCopy{Function: stored.Name, ID: AsideID(stored), Since: stored.Since, Note: stored.Note()}
@@ -193,12 +193,13 @@ func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.R
 	return respondWithOutcome(r, s.cells.reinstateAfter(ctx, KeyIn(r), r.PathValue("id"), group))
 }
 
-// isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.
+// isRedundant reports whether a set-aside copy has no write that this node's replica lacks, after a promotion or a new group ID.
 func (s *Service) isRedundant(v *perigee.View, stored replica.Stored) bool {
 	g := s.CellReplica(v, KeyNamed(stored.Name))
 	if g == nil || stored.Damaged {
 		return false
 	}
 	origin, note := g.Status().Origin, stored.Note()
-	return origin.Complete && note.Group == origin.Group && !note.HasOwnWrites(origin)
+	wasRenumbered := origin.Complete && note.Group == origin.Group && !note.HasOwnWrites(origin)
+	return wasRenumbered || note.IsContainedIn(origin)
 }

@@ -47,6 +47,30 @@ func TestOperatorCanReinstateOrDiscardCopyThatDivergedInPartition(t *testing.T) 
 	})
 }
 
+func TestCopyWithoutWritesOfItsOwnIsDiscardedAfterPromotion(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {
+			w.settled(perigee.GuaranteeStandby)
+			w.want("fra-1", "PUT", key, "on both", 204, "")
+			w.cutOff("fra-1", true)
+			w.must(w.service("ams-1").groups.Promote(w.t.Context(), group.KeyNamed(function), false))
+			w.want("ams-1", "PUT", cartURL+"b", "on ams-1", 204, "")
+			if restarts {
+				w.restart("fra-1", func(string) {})
+			}
+			w.cutOff("fra-1", false)
+			w.settled(perigee.GuaranteeStandby)
+
+			groups := w.service("fra-1").groups
+			if aside := groups.Report(function).SetAside; aside != nil {
+				w.t.Errorf("the report has %+v", aside)
+			}
+			w.until("the copy to be deleted", func() bool { return len(must(must(groups.Open()).Replicas.Unused())) == 0 })
+			w.want("fra-1", "GET", key, "", 200, "on both")
+		})
+	}
+}
+
 // A command either fails and changes nothing, or succeeds and leaves the announcement to the node.
 func TestGossipFailureLeavesNoHalfCreatedOrHalfMovedState(t *testing.T) {
 	simulate(t, []perigee.NodeID{"fra-1", "ams-1"}, func(w *world) {

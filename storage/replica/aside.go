@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +23,10 @@ type Note struct {
 	Forked    bool   `json:"forked,omitempty"`   // it gave way to another copy of the same group
 	Replaced  bool   `json:"replaced,omitempty"` // it is damaged, and a new group has started on this node since
 
+	// Settled is set if its log has no command that it has not applied. Written is then the position of LastWrite.
+	Settled bool     `json:"settled,omitempty"`
+	Written position `json:"written,omitzero"`
+
 	// Only the groups of a function with further cells have these fields.
 	Era     int64  `json:"era,omitempty"`     // see store.Settings.Era
 	Applied uint64 `json:"applied,omitempty"` // the index of its last applied entry
@@ -33,9 +38,24 @@ func (n Note) HasOwnWrites(o Origin) bool {
 	return n.LastWrite > 0 && missingFromOrigin
 }
 
-// writeNote is called just before the replica is set aside.
+// IsContainedIn reports whether a promotion is proved to have kept every write of the replica. Indexes alone prove nothing, because
+// the promoted copy may have had other entries there. Two copies with entries from one leader agree up to the earlier of them.
+func (n Note) IsContainedIn(o Origin) bool {
+	if !n.Settled || n.Forked || o.Restored || n.Group != o.Group {
+		return false
+	}
+
+	own, kept := n.Written, o.Written
+	hasSameLeader := own.Term == kept.Term && own.Start == kept.Start && own.Mark == kept.Mark && own.Mark > markUnknown
+	return n.LastWrite == 0 || (hasSameLeader && own.Index <= kept.Index)
+}
+
+// writeNote is called just before the replica is set aside, when its database is closed.
 func (g *Group) writeNote(dir string) {
 	note := Note{Group: g.group, LastWrite: g.state.LastWrite, Forked: g.winner != nil}
+	if isSettled(dir, g.state.Applied) {
+		note.Settled, note.Written = true, g.lineage.at(note.LastWrite)
+	}
 	if era := g.settings.Era(); era != 0 {
 		note.Era, note.Applied = era, g.state.Applied
 	}
@@ -45,6 +65,18 @@ func (g *Group) writeNote(dir string) {
 		}
 	}
 	g.host.storeNote(dir, note)
+}
+
+// isSettled reports whether a database is known to have no command after an index. Its leader may have acknowledged one.
+func isSettled(dir string, applied uint64) (settled bool) {
+	db := store.Open(dir)
+	defer db.Close()
+	err := db.View(func(tx *store.Tx) error {
+		rest := tx.ReadLog(applied+1, math.MaxInt64, math.MaxInt64)
+		settled = !slices.ContainsFunc(rest, func(e store.LogEntry) bool { return isCommand(e.Type, e.Data) })
+		return nil
+	})
+	return err == nil && settled
 }
 
 func (h *Host) storeNote(dir string, note Note) {

@@ -125,6 +125,8 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		if !errors.Is(err, store.ErrDamaged) {
 			// true makes the transaction survive a power cut.
 			err = db.Update(store.Sync, func(tx *store.Tx) error {
+				written := g.writtenPosition(tx)
+
 				// The old leader may have acknowledged entries that this replica does not know to be committed.
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
 				if !complete {
@@ -132,7 +134,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 					// wasAside is false, because this copy has been in service until now.
 					h.cfg.Forking(name, group, false, tx)
 				}
-				h.fork(tx, state, number, Origin{Group: g.group, Index: last, Complete: complete})
+				h.fork(tx, state, number, Origin{Group: g.group, Index: last, Written: written, Complete: complete})
 				return err
 			})
 		}
@@ -158,6 +160,17 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		return err
 	})
 	return lostKeys, err
+}
+
+// writtenPosition returns the Origin.Written of a replica that is about to apply the rest of its log.
+func (g *Group) writtenPosition(tx *store.Tx) position {
+	p := g.lineage.at(g.state.LastWrite)
+	for _, e := range tx.ReadLog(g.state.Applied+1, math.MaxInt64, math.MaxInt64) {
+		if e.Term == p.Term {
+			p.Index = e.Index
+		}
+	}
+	return p
 }
 
 // fork turns a copy into the start of a new group.

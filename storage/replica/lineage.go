@@ -62,6 +62,8 @@ type lineage struct {
 type Origin struct {
 	Group uint64 `json:"group"`
 	Index uint64 `json:"index"` // its last entry
+	// Written is the position of its last write, or of a later entry of that term. It is zero if that is unknown.
+	Written position `json:"written,omitzero"`
 	// Complete is set if that copy was the working leader's, so that nothing was given up.
 	Complete bool `json:"complete,omitempty"`
 	// Restored is set if an operator has replaced that copy with a backup, and so given up its writes on purpose.

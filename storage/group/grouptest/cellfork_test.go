@@ -56,9 +56,12 @@ func TestPromotedCellReturnsToItsAnchorAndSetsTheOldCopyAside(t *testing.T) {
 		w.awaitMembers(key, "fra-1", "ams-1")
 		w.count("lon-1", key, 1)
 		w.awaitApplied(key, "fra-1", "ams-1")
+		w.kill("ams-1")
+		w.count("lon-1", key, 2) // a copy without a write of its own would be discarded
 		w.kill("fra-1")
+		w.start("ams-1")
 		w.refuses(w.node("lon-1").Promote(t.Context(), key, true), `jurisdiction "eu"`)
-		w.must(w.node("ams-1").Promote(t.Context(), key, false))
+		w.must(w.node("ams-1").Promote(t.Context(), key, true))
 		w.count("lon-1", key, 2)
 		w.start("fra-1")
 		w.awaitMembers(key, "fra-1", "ams-1")
@@ -67,7 +70,7 @@ func TestPromotedCellReturnsToItsAnchorAndSetsTheOldCopyAside(t *testing.T) {
 
 		// The original stays, because other cells may have taken over some of its objects.
 		w.must(w.node("fra-1").Reinstate(t.Context(), key, id))
-		w.count("lon-1", key, 2)
+		w.count("lon-1", key, 3)
 		w.must(w.node("fra-1").Discard(t.Context(), key, id))
 	})
 }
