@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,6 +125,37 @@ func TestOutageOfAnErasedTenantsCellDoesNotStopItsSuccessor(t *testing.T) {
 		stale.expect("acme", "SELECT count(*) FROM t", "unavailable")
 		time.Sleep(time.Second)
 		stale.expect("acme", "SELECT count(*) FROM t", "[[0]]")
+	})
+}
+
+func TestAbandonedCreationDoesNotReviveAnErasedTenant(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		owner, stale := w.app("iad-1", firstSQL), w.app("iad-2", firstSQL)
+		ctx, disconnect := context.WithCancel(w.t.Context())
+		defer disconnect()
+
+		// Another call overtakes this one, and the tenant is erased before this one stores its first pages.
+		_, _, err := w.node("iad-1").Catalog().Create(ctx, tenant.Creation{
+			Target: tenant.Target{Set: siteSet, Name: "acme"},
+			Limit:  3,
+			Initialize: func(ctx context.Context, target tenant.Target) error {
+				stale.catalog("PUT", "/acme", "201 ")
+				stale.expect("acme", "SELECT count(*) FROM t", "[[0]]")
+				owner.catalog("DELETE", "/acme", "200 ")
+				_, _, err := owner.transport.tenants["tenants"].migrate(ctx, target, true)
+				disconnect()
+				return cmp.Or(err, ctx.Err())
+			},
+		})
+		if !errors.Is(err, context.Canceled) {
+			w.t.Fatal(err)
+		}
+
+		time.Sleep(time.Second)
+		stale.expect("acme", "INSERT INTO t VALUES ('would be lost')", "not_found")
+		if n := w.storedObjects(); n != 0 {
+			w.t.Errorf("%d databases are stored after the erasure", n)
+		}
 	})
 }
 

@@ -59,6 +59,9 @@ func (s *Service) Create(ctx context.Context, c Creation) (_ Place, created bool
 				s.places.Add(c.key(), p)
 				return p, created, nil
 			}
+			if err != nil {
+				go s.discardIfErased(c.Set, p)
+			}
 		}
 		if err != nil {
 			return Place{}, false, err
@@ -124,6 +127,20 @@ func (s *Service) finishCreating(ctx context.Context, c Creation, p Place, reaso
 		return p, false, s.finishErasing(ctx, c.Set, p)
 	}
 	return rows[0], created, nil
+}
+
+// discardIfErased follows a creation that has failed, or whose caller has left. It may have stored a database after the erasure of
+// the row, and nodes that have cached the ID would write to that.
+func (s *Service) discardIfErased(set Set, p Place) {
+	ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), createTimeout)
+	defer cancel()
+	rows, err := s.query(ctx, set, statement(selectByKey+" AND id = ? AND state != 'erasing'", p.Name, p.id()))
+	if err == nil && len(rows) == 0 && s.catalogLineage(set.Function) == p.lineage { // a restore may also lose a row
+		err = s.finishErasing(ctx, set, p)
+	}
+	if err != nil {
+		s.cfg.Groups.Config().Logger.Warn("cannot clean up after the failed creation of a tenant", "function", set.Function, "database", set.Database, "err", err)
+	}
 }
 
 // useNearestCell gives a new database the cell near its creator, if there is one in time, and returns the reason for that.

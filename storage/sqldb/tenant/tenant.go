@@ -12,7 +12,7 @@
 // before it opens the file, and Service.Explain after a failure.
 //
 // Operations on a whole database travel to the leader of its cell as POST /tenant/CELL/OPERATION. The package's goroutines end
-// with the creation of a cell, the check of a cached location, or the job that cleans a catalog up.
+// with the creation of a cell, the check of a cached location or a failed creation, or the job that cleans a catalog up.
 package tenant
 
 import (
