@@ -5,6 +5,7 @@
 //	db, err := sql.Open("perigee", "main") // [sql.main]
 //
 // The data source name is the name of a database or its file, optionally followed by options (see docs/data/sql.md).
+// For the database of a tenant, see [Tenants].
 // Statements run in the node's SQLite, so the module contains none. A transaction ends with the request that began it.
 //
 // The package sends its requests through http.DefaultTransport, which tests can replace. It imports no internal
@@ -17,6 +18,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	_ "github.com/perigee-edge/perigee/guest/outbound" // sets http.DefaultTransport
@@ -48,7 +50,7 @@ type Error struct {
 
 	// Reason is empty for an ordinary SQL error. After "unavailable", nothing has run and the statement can be repeated.
 	// After "unknown_outcome", it may have been committed. After "transaction_lost", the transaction was rolled back.
-	// The other reasons are "invalid", "forbidden", "not_found" and "limit".
+	// The other reasons are "invalid", "forbidden", "not_found", "conflict" and "limit".
 	Reason string `json:"reason"`
 }
 
@@ -70,6 +72,15 @@ func (d Driver) Open(dsn string) (driver.Conn, error) {
 	if c.database, err = findDatabase(o.path); err != nil {
 		return nil, err
 	}
+
+	host := c.database
+	if declared, tenant, ok := strings.Cut(c.database, "/"); ok {
+		host = tenant + "." + declared
+	} else if o.jurisdiction != "" {
+		return nil, fmt.Errorf("sql: cannot open %q: only the database of a tenant has a jurisdiction", o.path)
+	}
+	c.address = "http://" + host + hostSuffix + "/run" + jurisdictionQuery(o.jurisdiction)
+
 	for _, pragma := range o.otherPragmas {
 		if _, err := c.run(context.Background(), "PRAGMA "+pragma, nil, false); err != nil {
 			return nil, err
@@ -84,6 +95,7 @@ type conn struct {
 	options
 	driver         Driver
 	database, name string
+	address        string // the URL for statements
 	inTransaction  bool
 	inSnapshot     bool   // the transaction does not have the write lock
 	owner          string // see noteOwner
@@ -216,7 +228,7 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 		return nil, err
 	}
 	defer release()
-	answer, reached, err := post(ctx, c.database, request{
+	answer, reached, err := post(ctx, c.address, request{
 		Statement:   s,
 		Connection:  c.name,
 		Transaction: c.inTransaction,

@@ -13,6 +13,7 @@ import (
 type options struct {
 	dialect      Dialect
 	path         string
+	jurisdiction string         // that a tenant's database must have; "" = any
 	pragmas      map[string]int // the flags that the node keeps for a connection
 	otherPragmas []string       // run when a connection opens
 
@@ -55,6 +56,7 @@ func parseDSN(dsn string, dialect Dialect) (o options, err error) {
 	o = options{
 		dialect:       dialect,
 		path:          name,
+		jurisdiction:  query.Get("jurisdiction"),
 		pragmas:       map[string]int{},
 		timeLayout:    timeLayouts[0],
 		integerToTime: dialect != Modernc,

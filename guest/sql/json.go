@@ -128,6 +128,8 @@ func parseDeclarations(body []byte) (list []declaration, err error) {
 				d.Name = s.text()
 			case "file":
 				d.File = s.text()
+			case "many":
+				d.Many = string(s.value()) == "true"
 			default:
 				s.value()
 			}

@@ -13,6 +13,11 @@ import (
 	"sync/atomic"
 )
 
+const (
+	hostSuffix  = ".sql.internal"
+	listAddress = "http://list" + hostSuffix + "/databases"
+)
+
 // request is the body of POST /run. docs/reference/sql-api.md describes the API.
 type request struct {
 	Statement   boundStatement
@@ -48,17 +53,21 @@ func (r *result) LastInsertId() (int64, error) { return r.LastRowID, nil }
 func (r *result) RowsAffected() (int64, error) { return r.Changes, nil }
 
 // post sends statements to a database. reached reports whether the answer describes the state of the connection.
-func post(ctx context.Context, database string, r request) (answer response, reached bool, err error) {
-	status, body, err := send(ctx, http.MethodPost, "http://"+database+".sql.internal/run", r.appendJSON(make([]byte, 0, 256)))
+func post(ctx context.Context, address string, r request) (answer response, reached bool, err error) {
+	status, body, err := send(ctx, http.MethodPost, address, r.appendJSON(make([]byte, 0, 256)))
 	if err != nil {
 		return answer, false, err
 	}
 
 	answer, err = parseResponse(body)
 	if err != nil || (status != http.StatusOK && answer.Error == nil) {
-		err = fmt.Errorf("unexpected response with status %d: %.200s", status, bytes.TrimSpace(body))
+		err = errUnexpected(status, body)
 	}
 	return answer, status == http.StatusOK, err
+}
+
+func errUnexpected(status int, body []byte) error {
+	return fmt.Errorf("unexpected response with status %d: %.200s", status, bytes.TrimSpace(body))
 }
 
 // exchanger is the transport of package outbound, unless the program has replaced that or has an earlier version of it.
@@ -69,7 +78,7 @@ type exchanger interface {
 func send(ctx context.Context, method, address string, body []byte) (status int, answer []byte, err error) {
 	if t, ok := http.DefaultTransport.(exchanger); ok {
 		// A statement may wait for another goroutine's transaction. The node has the list of databases at hand.
-		blocking := method == http.MethodGet
+		blocking := address == listAddress
 		head, answer, err := t.Exchange(ctx, method+" "+address+"\ncontent-length: "+strconv.Itoa(len(body))+"\n", body, blocking)
 		code, _, _ := strings.Cut(head, " ")
 		status, _ = strconv.Atoi(code) // there is none after an error
@@ -89,17 +98,38 @@ func send(ctx context.Context, method, address string, body []byte) (status int,
 	return resp.StatusCode, answer, err
 }
 
-type declaration struct{ Name, File string }
+type declaration struct {
+	Name, File string
+	Many       bool // there is a database for each tenant, and File is their folder
+}
+
+func (d declaration) hasFile(name string) bool {
+	return d.File != "" && path.Join("/", d.File) == path.Join("/", name)
+}
+
+// tenantIn returns what follows NAME/ or FOLDER/ in a path. It does not clean that part, so ".." cannot select another database.
+func (d declaration) tenantIn(name string) (tenant string, ok bool) {
+	for i := 0; d.Many && i < len(name); i++ {
+		switch {
+		case name[i] != '/':
+		case d.hasFile(name[:i]):
+			return strings.TrimSuffix(name[i+1:], ".sqlite3"), true
+		case name[:i] == d.Name:
+			return name[i+1:], true
+		}
+	}
+	return "", false
+}
 
 // declarations caches the databases of the manifest, which cannot change while the program runs.
 var declarations atomic.Pointer[[]declaration]
 
-// findDatabase returns the name of the database that has a name or a file. The working directory is the root.
+// findDatabase returns the name of the database that has a name or a file, which is NAME/TENANT for a tenant. The working directory is the root.
 func findDatabase(name string) (string, error) {
 	declare := func() string { return fmt.Sprintf("add [sql.main] with file = %q to perigee.toml", path.Clean(name)) }
 	if declarations.Load() == nil {
 		var list []declaration
-		status, body, err := send(context.Background(), http.MethodGet, "http://list.sql.internal/databases", nil)
+		status, body, err := send(context.Background(), http.MethodGet, listAddress, nil)
 		if err == nil && status != http.StatusNotFound {
 			list, err = parseDeclarations(body)
 		}
@@ -113,12 +143,23 @@ func findDatabase(name string) (string, error) {
 		}
 		declarations.Store(&list)
 	}
+
+	for _, d := range *declarations.Load() {
+		if tenant, ok := d.tenantIn(name); ok {
+			return Tenants(d.Name).DataSource(tenant)
+		}
+	}
+
 	var known []string
 	for _, d := range *declarations.Load() {
-		if d.Name == name || (d.File != "" && path.Join("/", d.File) == path.Join("/", name)) {
+		switch {
+		case d.Many:
+			known = append(known, d.Name+"/TENANT")
+		case d.Name == name || d.hasFile(name):
 			return d.Name, nil
+		default:
+			known = append(known, strings.TrimSuffix(d.Name+" at "+d.File, " at "))
 		}
-		known = append(known, strings.TrimSuffix(d.Name+" at "+d.File, " at "))
 	}
 
 	advice := declare()
