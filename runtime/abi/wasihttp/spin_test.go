@@ -62,7 +62,7 @@ func newStoreGuest(t *testing.T, replies ...string) *storeGuest {
 		MemoryLimit: 1 << 16,
 		Stores: StoreNamesOf(&perigee.Manifest{
 			State: map[string]perigee.Bucket{"cart": {Binding: "in_memory"}, "default": {Binding: "cart"}},
-			SQL:   map[string]perigee.Database{"main": {Binding: "default"}},
+			SQL:   map[string]perigee.Database{"main": {Binding: "default"}, "tenants": {Many: true}},
 		}),
 	})
 	g.ctx, g.mod = t.Context(), mod
@@ -145,6 +145,21 @@ func TestSpinSQLValuesSurviveTheGuestAndDropEndsTransaction(t *testing.T) {
 		if i >= len(g.requests) || !strings.Contains(g.requests[i], want) {
 			t.Errorf("request %d lacks %s: %q", i, want, g.requests)
 		}
+	}
+}
+
+func TestSpinLabelSelectsOneTenant(t *testing.T) {
+	g := newStoreGuest(t, `{"results":[{"rows":[]}]}`)
+	for _, label := range []string{"tenants/", "tenants/main.sql.internal/run#", "other/acme"} {
+		if code, ok := g.call(openConnection, label); ok || code != sqlErrNoSuchDatabase {
+			t.Errorf("%s: got case %d", label, code)
+		}
+	}
+
+	conn, _ := g.call(openConnection, "tenants/acme")
+	g.call(executeToList, conn, "SELECT", uint64(0), uint64(0))
+	if len(g.requests) != 1 || !strings.HasPrefix(g.requests[0], "http://acme.tenants.sql.internal/run") {
+		t.Errorf("got %q", g.requests)
 	}
 }
 

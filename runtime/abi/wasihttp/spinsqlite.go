@@ -62,7 +62,7 @@ const (
 // openConnection (label, result) opens a connection without contacting the database.
 func openConnection(c *Call, p []uint64) {
 	label := c.readString(p[0], p[1])
-	database, ok := c.config.Stores.Databases[label]
+	database, ok := c.config.Stores.database(label)
 	if !ok {
 		c.Log.Line(slog.LevelWarn, fmt.Appendf(nil, "there is no database %.80q: list it in sqlite_databases in spin.toml, or declare it as [sql.NAME] in perigee.toml", label))
 		c.putResourceError(p[2], sqlErrNoSuchDatabase)

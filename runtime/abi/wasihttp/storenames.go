@@ -1,6 +1,10 @@
 package wasihttp
 
-import "github.com/perigee-edge/perigee"
+import (
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
 
 // StoreNames maps the labels by which a component opens its stores to their names in the manifest.
 type StoreNames struct {
@@ -14,6 +18,16 @@ func StoreNamesOf(m *perigee.Manifest) StoreNames {
 		Buckets:   namesByLabel(m.State, func(b perigee.Bucket) string { return b.Binding }),
 		Databases: namesByLabel(m.SQL, func(d perigee.Database) string { return d.Binding }),
 	}
+}
+
+// database returns the start of the host for a label, which is LABEL/TENANT for the database of a tenant.
+func (n StoreNames) database(label string) (string, bool) {
+	if name, ok := n.Databases[label]; ok {
+		return name, true
+	}
+	label, tenant, _ := strings.Cut(label, "/")
+	name, ok := n.Databases[label]
+	return tenant + "." + name, ok && perigee.CheckTenantName(tenant) == nil
 }
 
 func namesByLabel[S any](stores map[string]S, bindingOf func(S) string) map[string]string {

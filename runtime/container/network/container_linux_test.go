@@ -251,6 +251,7 @@ func (describingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestInternalHostsReachTheBindings(t *testing.T) {
 	c := startContainer(t, Config{Egress: newTransport(t, new(fakeResolver), nil), Outbound: describingTransport{}})
 	wantText(t, c.post("http://main.sql.internal/empty", ""), "200 HTTP/1.1 http://main.sql.internal/empty")
+	wantText(t, c.post("http://0_a-b.tenants.sql.internal/v2/pipeline", ""), "200 HTTP/1.1 http://0_a-b.tenants.sql.internal/v2/pipeline")
 	reply := c.exchange("s3.blob.internal:80", "PUT /a/b HTTP/1.1\r\nHost: s3.blob.internal\r\nExpect: 100-continue\r\nContent-Length: 0\r\n\r\n")
 	wantText(t, reply, "100 Continue")
 	wantText(t, reply, "x-amz-meta-color: red")

@@ -98,6 +98,7 @@ func TestDNSForwardsOnlyListedNames(t *testing.T) {
 		{"DB.Example.com", dns.TypeA, "A\t198.18.0.1", 1},
 		{"data.example.org", dns.TypeA, "A\t198.18.0.2", 0},
 		{"main.sql.internal", dns.TypeA, "A\t198.18.0.3", 0},
+		{"0_a-b.tenants.sql.internal", dns.TypeA, "A\t198.18.0.4", 0},
 		{"db.example.com", dns.TypeAAAA, "NOERROR", 0},
 		{"absent.example.com", dns.TypeA, "NXDOMAIN", 1},
 		{"slow.example.com", dns.TypeA, "SERVFAIL", 1},
