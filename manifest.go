@@ -168,7 +168,7 @@ type LambdaTrigger struct {
 
 // Database configures a replicated SQLite database, which is stored where the function's placement allows.
 type Database struct {
-	File    string `toml:"file" json:"file,omitempty"`       // path at which a Python or Go program opens it; "" = none
+	File    string `toml:"file" json:"file,omitempty"`       // path at which a Python or Go program opens it, or with Many their folder; "" = none
 	Binding string `toml:"binding" json:"binding,omitempty"` // name in a JavaScript program's env; "" = the database's name
 	Size    Bytes  `toml:"size" json:"size,omitempty"`       // size limit; 0 = the default
 	Reads   string `toml:"reads" json:"reads,omitempty"`     // overrides Manifest.Reads; "" = the function's setting

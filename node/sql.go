@@ -13,14 +13,16 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlrun"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // initDatabaseFiles sets up the service that holds the pages of databases.
 func (n *Node) initDatabaseFiles() {
 	n.files = pagefile.New(pagefile.Config{
-		Groups: n.groups,
-		View:   n.View,
-		Logger: n.log,
+		Groups:  n.groups,
+		View:    n.View,
+		Logger:  n.log,
+		Catalog: func() *tenant.Service { return n.sql.Catalog() },
 		Resolve: func(m *perigee.Manifest, name string) (function, database string, err error) {
 			return sqldb.Resolve(n.View(), m, name, n.Claims())
 		},

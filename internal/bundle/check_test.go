@@ -100,6 +100,9 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 
 		{"receipt", func(m *M) { m.Receipt = "full" }, "", ""},
 		{"reads", func(m *M) { m.Reads, m.State = "local", map[string]perigee.Bucket{"locks": {Reads: "primary"}} }, "", ""},
+		{"file among the tenants", func(m *M) {
+			m.SQL = map[string]perigee.Database{"main": {File: "data/main.sqlite3"}, "tenants": {File: "./data/", Many: true}}
+		}, "sql.main.file", "for the tenants"},
 		{"SQL reads unknown", func(m *M) { m.SQL = map[string]perigee.Database{"main": {Reads: "near"}} }, "sql.main.reads", `"primary" or "local"`},
 		{"local reads of a shared database", func(m *M) { m.SQL = map[string]perigee.Database{"main": {Reads: "local", Function: "owner"}} }, "sql.main.reads", "only the owner"},
 		{"local reads in S3", func(m *M) { m.Blobs = map[string]perigee.BlobStore{"files": {Reads: "local", Store: "s3:a"}} }, "blob.files.reads", "on the nodes"},

@@ -58,6 +58,11 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 
 		c.checkTenants(key, d)
 		c.checkRouteBy(m, name)
+		for _, other := range slices.Sorted(maps.Keys(m.SQL)) {
+			if folder := m.SQL[other]; folder.Many && folder.File != "" && strings.HasPrefix(file, path.Clean(folder.File)+"/") {
+				c.addProblem(key+".file", "the folder %s is for the tenants of %s: choose a path outside it", quote(folder.File), other)
+			}
+		}
 
 		// The remaining keys apply only to the function that owns the database.
 		if d.Function != "" {

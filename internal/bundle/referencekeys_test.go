@@ -108,7 +108,7 @@ var referenceSections = []referenceSection{
 		prefix:  "sql.",
 		keys: []referenceKey{
 			{"binding", "The name on a JavaScript program's `env`. The default is the database's name in upper case. A component can also open the database by this name.", ""},
-			{"file", "The path at which a Python or Go program opens the database.", ""},
+			{"file", "The path at which a Python or Go program opens the database. With `many`, the folder of the files `TENANT.sqlite3`.", ""},
 			{"size", "The size limit, at least `1MiB`. The default is `10GiB`.", ""},
 			{"reads", "[`local`](../data/sql.md#local-reads), or `primary`, which also applies to JavaScript's sessions. The default is the function's `reads`.", ""},
 			{"history", "The age limit of the [history](../data/sql.md#restoring-an-earlier-state). The default is `30d`.", "`1h` to `3650d`"},

@@ -68,7 +68,7 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 			link.place.Store(&p)
 		}
 		head.Tenant = p.Address()
-		trip := roundtrip.From(ctx).BeginObjectCall()
+		countCall := c.service.BeginTenantCall(ctx)
 		r, answered = c.sendToCell(ctx, head, request, body)
 
 		switch {
@@ -77,8 +77,7 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 		case !answered && r.Reason == sqlapi.Unavailable:
 			return r.cause
 		case head.Counted:
-			trip.End(locality.Destination(c.service.cfg.View(), p.Cell, true), false)
-			locality.CountObjectCall(ctx, func() group.Key { return p.Cell })
+			countCall(p.Cell)
 		}
 		return nil
 	}
@@ -136,6 +135,33 @@ func (l *tenantLink) routeMigrated(ctx context.Context, s *tenant.Service, targe
 			return err
 		}
 		l.tenants.schemas.Remove(target.Name)
+	}
+}
+
+// Route calls attempt with the place of a tenant's database, once that has the revision's migrations. It is for a guest that runs
+// its own SQLite. attempt follows the rules of tenant.Service.Route. Unless schema is 0, it must compare pagedb.File.Schema with
+// that, and report a difference instead of using the database.
+func (t *Tenants) Route(ctx context.Context, name string, attempt func(p tenant.Place, schema uint64) (isOutdated bool, err error)) error {
+	var head callHead
+	var isOutdated bool
+	link := tenantLink{tenants: t}
+	return link.routeMigrated(ctx, t.service.tenants, t.Target(name, ""), &head, func() bool { return isOutdated }, func(p tenant.Place) (err error) {
+		isOutdated, err = attempt(p, head.Schema)
+		return err
+	})
+}
+
+// Origin returns the argument of tenant.Service.Count for a guest's call.
+func (t *Tenants) Origin(ctx context.Context) perigee.Region {
+	return t.service.originOf(ctx, t.set.Function)
+}
+
+// BeginTenantCall precedes a guest's call to a tenant. Its result counts the round trip, so that routes move to the cell.
+func (s *Service) BeginTenantCall(ctx context.Context) (count func(cell group.Key)) {
+	trip := roundtrip.From(ctx).BeginObjectCall()
+	return func(cell group.Key) {
+		trip.End(locality.Destination(s.cfg.View(), cell, true), false)
+		locality.CountObjectCall(ctx, func() group.Key { return cell })
 	}
 }
 

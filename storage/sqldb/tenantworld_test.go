@@ -26,7 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/objectdb/locality"
-	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/pagefile"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
@@ -37,7 +37,7 @@ var (
 	oneNode       = []perigee.NodeID{"iad-1"}
 	twoContinents = []perigee.NodeID{"iad-1", "iad-2", "iad-3", "fra-1", "fra-2", "fra-3"}
 
-	sites    = perigee.Manifest{Name: "sites", SQL: map[string]perigee.Database{"tenants": {Many: true, MaxDatabases: 3, Size: perigee.MiB}}}
+	sites    = perigee.Manifest{Name: "sites", SQL: map[string]perigee.Database{"tenants": {Many: true, MaxDatabases: 3, Size: perigee.MiB}, "main": {}}}
 	siteSet  = tenant.Set{Function: "sites", Database: "tenants"}
 	firstSQL = "CREATE TABLE t (n)"
 )
@@ -49,6 +49,7 @@ type tenantWorld struct {
 	nodes  sync.Map // by ID: the latest *Service
 	admins sync.Map // likewise its *Admin
 	states sync.Map // and its *storagetest.Node
+	files  sync.Map // and its *pagefile.Service
 
 	intercept atomic.Pointer[func(next http.RoundTripper, r *http.Request) (*http.Response, error)]
 }
@@ -92,7 +93,14 @@ func (w *tenantWorld) check(err error) {
 
 func (w *tenantWorld) start(id perigee.NodeID) {
 	state := w.Start(id, func(groups *group.Service) func() {
-		pages := pagedb.NewSet(pagedb.Config{Write: groups.Write})
+		files := pagefile.New(pagefile.Config{
+			Groups:  groups,
+			View:    w.View,
+			Catalog: func() *tenant.Service { return w.node(id).Catalog() },
+			Logger:  w.Logger,
+		})
+		w.files.Store(id, files)
+		pages := files.Set()
 		objects := objectdb.New(objectdb.Config{Pages: pages, Write: groups.Write, Logger: w.Logger})
 		objects.Register(groups, w.View)
 		s := New(Config{

@@ -548,7 +548,7 @@ func (c *Call) listDirectory(d *descriptor) (list []fs.DirEntry, err error) {
 		if d.path == "." && c.tempDir() != nil {
 			list = append(list, c.tempDir().Entry())
 		} else if errors.Is(err, fs.ErrNotExist) && c.databases().IsParent(d.path) {
-			err = nil
+			err = c.databases().ListParent(d.path)
 		}
 	}
 	return list, err

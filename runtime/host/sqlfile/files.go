@@ -127,7 +127,11 @@ func (f *FS) Mkdir(name string) (err error) {
 	if len(f.open) == maxTransactions {
 		return f.refuse(Refused, syscall.EPERM, "more than %d database connections are in use at once: finish their queries and transactions", maxTransactions)
 	}
-	t := &transaction{database: path.Base(path.Dir(base)), writer: f.intent != Read && !f.warmingUp}
+	t := &transaction{database: strings.Replace(path.Base(path.Dir(base)), ".", "/", 1), writer: f.intent != Read && !f.warmingUp}
+	if f.guest.Starting && strings.Contains(t.database, "/") {
+		// Its pages would stay in the snapshot of the guest's memory, even after an erasure.
+		return f.refuse(Refused, syscall.EPERM, "database %s belongs to a tenant, so top-level code and warm-up requests cannot use it", t.database)
+	}
 	if t.writer && f.hasWriter(t.database) {
 		if f.intent == Write { // The other connection cannot commit while this one waits.
 			return f.refuse(Busy, syscall.EPERM, "database is locked by another connection of this request or instance: commit its transaction first")

@@ -10,6 +10,8 @@
 //	delete ID-journal              commit; after a rollback, SQLite has restored the pages, so nothing changes
 //	remove ID.lock                 end the transaction
 //
+// For the database of a tenant, NAME is DECLARATION.TENANT.
+//
 // SQLite reports the failure of each step except the last. Settings that would commit in any other way are refused.
 // Journals stay in the node's memory, and count towards the guest's limit.
 // A VFS in C would avoid these conventions, but would need a new engine and depend on SQLite's private layout.
@@ -22,19 +24,29 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 )
 
-// PageSize is the only page size of replicated databases.
-const PageSize = 4096
+const (
+	// PageSize is the only page size of replicated databases.
+	PageSize = 4096
+
+	tenantExtension = ".sqlite3"
+	// maxIdleDatabases keeps an instance that never stops from remembering every tenant's name that it was sent.
+	maxIdleDatabases = 1024
+)
 
 // Databases describes the databases that a function can open as files.
 type Databases struct {
-	Names   map[string]string // the name of each database, by its absolute path in the guest
+	// Names has the name of each database, by its absolute path in the guest. A path that ends with a slash is a folder with a
+	// file TENANT.sqlite3 for each tenant, whose database is NAME/TENANT.
+	Names   map[string]string
 	Connect func(ctx context.Context, command bool) Session
 	Code    func(error) Code // classifies the errors of a Session and its files
 
@@ -71,6 +83,7 @@ const (
 	ReadOnly Code = 8
 	IOError  Code = 10
 	Full     Code = 13
+	CantOpen Code = 14 // there is no such tenant
 )
 
 // Error explains the latest failure, of which SQLite only knows that a file operation did not succeed.
@@ -201,7 +214,12 @@ func (f *FS) takeFile(name string) (File, error) {
 	return f.session.Open(name)
 }
 
-func (f *FS) returnFile(name string, file File) { f.idle[name] = append(f.idle[name], file) }
+func (f *FS) returnFile(name string, file File) {
+	if len(f.idle) >= maxIdleDatabases {
+		clear(f.idle) // the Session closes the streams of idle files
+	}
+	f.idle[name] = append(f.idle[name], file)
+}
 
 // failed records the error of a database, and returns errno.
 func (f *FS) failed(database string, err error, errno syscall.Errno) error {
@@ -213,6 +231,8 @@ func (f *FS) failed(database string, err error, errno syscall.Errno) error {
 	switch code {
 	case Busy: // Programs look for SQLite's own words.
 		return f.refuse(code, errno, "database is locked")
+	case CantOpen: // the error names the database
+		return f.refuse(code, errno, "%v", err)
 	case Full:
 		errno = syscall.ENOSPC
 	}
@@ -222,7 +242,7 @@ func (f *FS) failed(database string, err error, errno syscall.Errno) error {
 // refuse records an error and returns errno. It also logs the error, since some calls can only report SQLite's own text.
 func (f *FS) refuse(code Code, errno syscall.Errno, format string, args ...any) error {
 	if message := fmt.Sprintf(format, args...); f.lastError == nil || f.lastError.Message != message {
-		if code != Busy {
+		if code != Busy && code != CantOpen {
 			f.guest.Log(message)
 		}
 		if f.lastError == nil {
@@ -233,7 +253,29 @@ func (f *FS) refuse(code Code, errno syscall.Errno, format string, args ...any) 
 }
 
 // Declares reports whether a path is the one that the manifest gives to a database.
-func (f *FS) Declares(name string) bool { return f != nil && f.databases.Names["/"+name] != "" }
+func (f *FS) Declares(name string) bool { return f != nil && f.databaseAt(name) != "" }
+
+// databaseAt returns the name of the database at a declared path, or "".
+func (f *FS) databaseAt(name string) string {
+	if database := f.databases.Names["/"+name]; database != "" {
+		return database
+	}
+	if stem, ok := strings.CutSuffix(name, tenantExtension); ok {
+		folder, tenant := path.Split(stem)
+		if declared := f.databases.Names["/"+folder]; declared != "" {
+			return declared + "/" + tenant
+		}
+	}
+	return ""
+}
+
+// ListParent returns the error for listing a directory for which IsParent holds. Without one, it is empty.
+func (f *FS) ListParent(name string) error {
+	if declared := f.databases.Names["/"+name+"/"]; declared != "" {
+		return f.refuse(Refused, syscall.EPERM, "/%s cannot be listed: get the tenants from http://%s.sql.internal/names", name, declared)
+	}
+	return nil
+}
 
 // IsParent reports whether a path is a directory above a declared path.
 func (f *FS) IsParent(name string) bool {
@@ -250,7 +292,11 @@ func (f *FS) IsParent(name string) bool {
 // declaredSize returns the size of the database at a declared path. An empty one does not exist, as in SQLite.
 func (f *FS) declaredSize(name string) (int64, error) {
 	var pages uint32
-	database := f.databases.Names["/"+name]
+	database := f.databaseAt(name)
+	if _, tenant, ok := strings.Cut(database, "/"); ok && perigee.CheckTenantName(tenant) != nil {
+		return 0, fs.ErrNotExist
+	}
+
 	file, err := f.takeFile(database)
 	if err == nil {
 		err = f.await(func() (err error) {
@@ -258,7 +304,7 @@ func (f *FS) declaredSize(name string) (int64, error) {
 			return errors.Join(err, file.End())
 		})
 	}
-	if err != nil {
+	if err != nil && f.databases.Code(err) != CantOpen {
 		// os.path.exists would return false, after which many programs create their tables again.
 		f.guest.Fail(fmt.Errorf("cannot tell whether database %s exists: %w", database, err))
 	}

@@ -17,7 +17,7 @@ type target struct{ function, name string }
 type position struct{ history, version uint64 }
 
 // pageCache holds committed pages of databases whose primary is elsewhere. Each transaction's first reply says which of them
-// have changed, so it never serves an outdated page.
+// have changed, so it never serves an outdated page. A nil pageCache has no position, and must not be asked for pages.
 type pageCache struct {
 	mu        sync.Mutex // guards the fields below
 	databases map[target]*cachedDatabase
@@ -37,6 +37,9 @@ type cachedPage struct {
 }
 
 func (c *pageCache) positionOf(t target) position {
+	if c == nil {
+		return position{}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if d := c.databases[t]; d != nil {

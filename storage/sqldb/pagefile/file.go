@@ -47,6 +47,11 @@ type File struct {
 	options pagedb.Options
 	link    link // nil until the first Begin, and after the primary has changed
 
+	// These are for the database of a tenant. target then names the declaration.
+	tenants Tenants
+	tenant  string
+	cell    uint16 // of the link
+
 	mayBeLocal bool         // see MayReadLocally
 	snapshot   *pagedb.File // nil unless the transaction reads this node's copy
 	// shown is the history of the copy, if the transaction has moved from there to the primary. SQLite has cached that header.
@@ -92,7 +97,7 @@ func (f *File) beginAtPrimary(write bool) (pages uint32, err error) {
 	if write || !f.mayReuseSnapshot() {
 		f.leaseEnds = time.Time{}
 		before := group.Observations(s.ctx)
-		if err := f.withProof(true, func(p replica.Proof) error { return f.begin(write, p) }); err != nil {
+		if err := f.begin(write); err != nil {
 			if write {
 				f.recordWrite(err)
 			}
@@ -118,19 +123,23 @@ func (f *File) mayReuseSnapshot() bool {
 	return f.changes == s.changes && f.observed == group.Observations(s.ctx) && time.Now().Before(f.leaseEnds)
 }
 
-func (f *File) begin(write bool, proof replica.Proof) (err error) {
+func (f *File) begin(write bool) (err error) {
 	s, limit := f.session, f.options.LockTimeout
 	for began, reroutes := time.Now(), 0; ; {
-		b, connected := beginning{Write: write, Proof: proof}, f.link != nil
-		if connected {
-			err = f.link.begin(s.ctx, b)
-		} else {
-			err = s.connect(f, b)
+		connected := f.link != nil
+		switch {
+		case connected:
+			err = f.withProof(true, func(p replica.Proof) error { return f.link.begin(s.ctx, beginning{Write: write, Proof: p}) })
+		case f.tenants != nil:
+			err = f.connectToTenant(write)
+		default:
+			err = f.connect(write, nil)
 		}
+
 		switch {
 		case s.ctx.Err() != nil && err != nil:
 			return context.Cause(s.ctx)
-		case errors.Is(err, errOtherPrimary) || (connected && needsOtherPrimary(err)):
+		case errors.Is(err, errOtherPrimary), connected && needsOtherPrimary(err), connected && needsOtherPlace(err):
 			f.disconnect()
 			if reroutes == maxReroutes {
 				return err
@@ -142,15 +151,22 @@ func (f *File) begin(write bool, proof replica.Proof) (err error) {
 	}
 }
 
+// connect opens a link to the file's cell, and begins a transaction. t is nil for an ordinary database.
+func (f *File) connect(write bool, t *tenantOpening) error {
+	return f.withProof(true, func(p replica.Proof) error { return f.session.connect(f, beginning{Write: write, Proof: p}, t) })
+}
+
 // withProof runs an operation that may use the request's proof of leadership, or may establish one.
 func (f *File) withProof(needed bool, operation func(replica.Proof) error) error {
-	use := f.session.service.cfg.Groups.BeginProof(f.session.ctx, f.target.function, needed)
+	use := f.session.service.cfg.Groups.BeginCellProof(f.session.ctx, f.key(), needed)
 	if err := operation(use.Proof); err != nil {
 		use.End(replica.Confirmation{})
 		return err
 	}
 	use.End(f.link.confirmation())
-	group.NoteRead(f.session.ctx, f.target.function, f.link.reached())
+	if f.cell == 0 { // bookmarks are positions in the log of cell 0
+		group.NoteRead(f.session.ctx, f.target.function, f.link.reached())
+	}
 	return nil
 }
 
@@ -296,7 +312,9 @@ func (f *File) Commit() error {
 				at = f.link.reached()
 				f.recordWrite(nil)
 			}
-			group.NoteWrite(f.session.ctx, f.target.function, at)
+			if f.cell == 0 {
+				group.NoteWrite(f.session.ctx, f.target.function, at)
+			}
 		}
 		if err == nil && f.unsettled {
 			f.unsettled = false

@@ -19,7 +19,8 @@ import (
 
 // primaryFile is a connection's file at the primary. It implements link.
 type primaryFile struct {
-	file *pagedb.File
+	file      *pagedb.File
+	beginFile func(ctx context.Context, write bool) error // file.Begin, with the checks for a tenant
 	// unconfirmed is set until the transaction is known to have begun at the latest version. For a writer, its own commit
 	// usually proves that, which saves a round trip.
 	unconfirmed bool
@@ -36,7 +37,7 @@ func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	}
 	accepted, ok := g.Accept(ctx, b.Proof)
 	p.confirmed, p.wrote = replica.Confirmation{Leader: g.Leadership()}, false
-	if err := p.file.Begin(ctx, b.Write); err != nil {
+	if err := p.beginFile(ctx, b.Write); err != nil {
 		return err
 	}
 	p.base = p.file.Pending()

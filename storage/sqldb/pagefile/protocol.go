@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // A stream is a POST request whose body and response both stay open. Its URL carries an opening as JSON, and the response
@@ -35,6 +36,7 @@ const (
 type opening struct {
 	Options pagedb.Options `json:"options"`
 	Begin   beginning      `json:"begin"`
+	Tenant  *tenantOpening `json:"tenant,omitempty"`
 }
 
 // beginning is the argument of opBegin.
@@ -91,6 +93,8 @@ type reply struct {
 	Uncacheable bool     `cbor:"11,keyasint,omitempty"` // Unconfirmed would be too long, and stands for all pages
 	CopyHistory uint64   `cbor:"12,keyasint,omitempty"`
 	Pending     bool     `cbor:"13,keyasint,omitempty"` // see link.beganOnPending
+
+	Redirect *tenant.Redirect `cbor:"14,keyasint,omitempty"` // the error, if it is one
 }
 
 // errOtherPrimary means that a transaction could not begin on this stream, but may on a new one.
@@ -99,6 +103,7 @@ var errOtherPrimary = errors.New("the primary has changed")
 // knownErrors are the errors that a reply identifies. An error that wraps several gets the first.
 var knownErrors = []error{
 	nil, errOtherPrimary, pagedb.ErrUnknown, pagedb.ErrFull, pagedb.ErrAborted, pagedb.ErrBusy, pagedb.ErrTimeout, pagedb.ErrInvalid,
+	pagedb.ErrOtherSchema,
 }
 
 func replyOf(err error) *reply {
@@ -106,6 +111,7 @@ func replyOf(err error) *reply {
 		return &reply{}
 	}
 	r := &reply{Message: err.Error()}
+	r.Redirect, _ = errors.AsType[*tenant.Redirect](err)
 	for code, known := range knownErrors {
 		if r.Code == 0 && errors.Is(err, known) {
 			r.Code = code
@@ -117,6 +123,9 @@ func replyOf(err error) *reply {
 func (r *reply) err() error {
 	if r.Message == "" {
 		return nil
+	}
+	if r.Redirect != nil {
+		return r.Redirect
 	}
 	e := remoteError{text: r.Message}
 	if r.Code > 0 && r.Code < len(knownErrors) {

@@ -32,7 +32,7 @@ var errStalled = errors.New("it does not answer")
 // remoteFile is a connection's stream to the primary. It implements link.
 type remoteFile struct {
 	target target
-	cache  *pageCache
+	cache  *pageCache // nil for the database of a tenant
 
 	out       *requestBody
 	unsent    []byte
@@ -182,7 +182,9 @@ func (f *remoteFile) started(from position, receive func() (*reply, error)) erro
 	} else if err != nil {
 		return err
 	}
-	f.cache.advance(f.target, from, r)
+	if f.cache != nil {
+		f.cache.advance(f.target, from, r)
+	}
 	f.at, f.pages, f.wrote, f.privateFrom = position{r.History, r.Version}, r.Pages, false, math.MaxUint32
 	f.recent, f.private = map[uint32][]byte{}, map[uint32]bool{0: true} // the header is not shown as it is stored
 	for _, number := range r.Unconfirmed {
@@ -200,7 +202,7 @@ func (f *remoteFile) started(from position, receive func() (*reply, error)) erro
 }
 
 func (f *remoteFile) isShared(number uint32) bool {
-	return number < f.privateFrom && !f.private[number]
+	return f.cache != nil && number < f.privateFrom && !f.private[number]
 }
 
 // makeRoom forgets the recent pages if there would be too many.

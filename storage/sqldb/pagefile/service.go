@@ -3,7 +3,8 @@
 //
 // At the primary, a File calls package pagedb directly. Elsewhere, and in the other process of an upgrade, it uses one
 // stream to the primary (protocol.go) and the node's cache of pages (cache.go). The primary runs one goroutine for each
-// stream, which ends with it. With local reads, a reader uses this node's copy instead (localreads.go).
+// stream, which ends with it. With local reads, a reader uses this node's copy instead (localreads.go). The database of a
+// tenant is found anew for each stream (tenant.go).
 package pagefile
 
 import (
@@ -20,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 	"github.com/perigee-edge/perigee/storage/store"
 )
 
@@ -30,6 +32,8 @@ type Config struct {
 	// Resolve returns the owner of a database that a manifest binds from another function, if it may be used here. Without
 	// it, such a database cannot be opened.
 	Resolve func(m *perigee.Manifest, name string) (function, database string, err error)
+	// Catalog is needed only for the databases of tenants. It is a function, because that service is built on Service.Set.
+	Catalog func() *tenant.Service
 	Logger  *slog.Logger // default slog.Default()
 }
 
@@ -54,6 +58,7 @@ func New(c Config) *Service {
 		Serve:         s.serve,
 		Upkeep:        s.startUpkeep,
 		CarriesProofs: true,
+		InCells:       true,
 		Expire:        func(now time.Time) { s.set.Expire(now); s.cache.expire(now) },
 	}
 	c.Groups.Register(s.kind)
@@ -94,13 +99,13 @@ func (s *Service) write(ctx context.Context, g *replica.Group, c *store.Command,
 }
 
 // newCall returns the call that opens a file. That changes nothing, so it can be repeated.
-func (s *Service) newCall(function, name string, r *http.Request) *group.Call {
-	return &group.Call{Kind: s.kind, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
+func (s *Service) newCall(key group.Key, name string, r *http.Request) *group.Call {
+	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: name, Request: r, Repeatable: true, ReadOnly: true}
 }
 
 // receive serves a stream from another node or process. If this node is not the primary, the sender opens another one.
 func (s *Service) receive(function, name string, r *http.Request) (*http.Response, error) {
-	return s.cfg.Groups.ServeForwarded(s.newCall(function, name, r))
+	return s.cfg.Groups.ServeForwarded(s.newCall(group.Key{Function: function, Cell: group.CellOf(r)}, name, r))
 }
 
 // localOpening is in the context of a call from this process. serve fills it if this node is the primary.
@@ -127,8 +132,11 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, c *group.Call) (*
 		}
 	}
 
-	f := &primaryFile{file: s.set.Open(g, c.Name, o.Options)}
-	err := f.begin(ctx, o.Begin)
+	f, err := s.open(g, c, o)
+	if err != nil {
+		return nil, err
+	}
+	err = f.begin(ctx, o.Begin)
 	if needsOtherPrimary(err) {
 		return nil, err
 	}
@@ -143,6 +151,17 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, c *group.Call) (*
 		return group.Respond(r, http.StatusNoContent, http.Header{}, nil), nil
 	}
 	return serveStream(r, f, o.Begin, err), nil
+}
+
+func (s *Service) open(g *replica.Group, c *group.Call, o opening) (*primaryFile, error) {
+	switch {
+	case o.Tenant != nil && o.Tenant.Address != nil:
+		return s.openTenant(g, o)
+	case o.Tenant != nil || c.Cell != 0:
+		return nil, group.Errorf(http.StatusBadRequest, "the stream names no tenant")
+	}
+	file := s.set.Open(g, c.Name, o.Options)
+	return &primaryFile{file: file, beginFile: file.Begin}, nil
 }
 
 // needsOtherPrimary reports whether a transaction that could not begin should be routed again.

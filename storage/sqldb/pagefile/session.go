@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/sqldb/pagedb"
 )
+
+// maxLinks is the number of links from which a new one replaces an idle one. A resident instance may visit every tenant.
+const maxLinks = 32
 
 // Session is the access of one request to its function's databases. Its methods and those of its Files are safe for
 // concurrent use, but run one at a time.
@@ -108,23 +112,28 @@ func (s *Session) Close() error {
 }
 
 // connect finds the primary and begins a transaction there. It waits for a failover.
-func (s *Session) connect(f *File, b beginning) error {
+func (s *Session) connect(f *File, b beginning, t *tenantOpening) error {
+	var cache *pageCache
+	if t == nil {
+		cache = &s.service.cache
+	}
+
 	// The primary is told which version this node's cached pages belong to.
-	from := s.service.cache.positionOf(f.target)
+	from := cache.positionOf(f.target)
 	b.History, b.Version = from.history, from.version
 
 	// A watched session sends heartbeats, so that the primary can tell an idle client from a dead one.
 	// The default limit frees the lock of a dead node soon enough.
 	b.Watched = f.options.IdleTimeout < 0 || f.options.IdleTimeout > pagedb.DefaultIdleTimeout
 
-	local := &localOpening{opening: opening{f.options, b}}
+	local := &localOpening{opening: opening{f.options, b, t}}
 	// A longer wait would outlast the routing of the call, so File.Begin repeats it.
 	if t := f.options.LockTimeout; t < 0 || t > pagedb.DefaultLockTimeout {
 		local.Options.LockTimeout = pagedb.DefaultLockTimeout
 	}
 
 	// A primary in this process finds the opening in the context. Any other one reads it from the URL.
-	parameter, _ := json.Marshal(local.opening) // only numbers
+	parameter, _ := json.Marshal(local.opening) // only numbers and strings
 	ctx, cancel := context.WithCancelCause(context.WithValue(s.ctx, localOpeningKey{}, local))
 	local.request = (&http.Request{
 		Method: http.MethodPost,
@@ -132,8 +141,8 @@ func (s *Session) connect(f *File, b beginning) error {
 		URL:    &url.URL{Path: "/", RawQuery: url.Values{openingParameter: {string(parameter)}}.Encode()},
 	}).WithContext(ctx)
 
-	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
-	call := s.service.newCall(f.target.function, f.target.name, local.request)
+	remote := &remoteFile{target: f.target, cache: cache, cancel: cancel}
+	call := s.service.newCall(f.key(), f.target.name, local.request)
 	call.EndsAtFailover = true
 
 	// Route may make several attempts, and each needs a request body of its own.
@@ -168,6 +177,11 @@ func (s *Session) connect(f *File, b beginning) error {
 }
 
 func (s *Session) attach(f *File, l link) {
+	if len(s.files) >= maxLinks {
+		if i := slices.IndexFunc(s.files, func(f *File) bool { return !f.active && !f.unsettled }); i >= 0 {
+			s.files[i].disconnect()
+		}
+	}
 	f.link, s.files = l, append(s.files, f)
 	s.watch()
 }

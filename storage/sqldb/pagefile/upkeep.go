@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
+	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
 	"github.com/perigee-edge/perigee/storage/store"
 )
@@ -22,7 +23,7 @@ const (
 // startUpkeep starts a job that makes a function's databases match its manifest, if that is necessary. It implements
 // group.Kind.Upkeep. Old history and large transactions need no job here, because they are part of store.OpSweep.
 func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) (next time.Time) {
-	if len(s.changes(v, g, now)) == 0 {
+	if group.KeyOf(g).Cell != 0 || len(s.changes(v, g, now)) == 0 {
 		return next // the periodic check of all groups is soon enough for RemovedRetention
 	}
 	s.cfg.Groups.StartJob("database upkeep", g.Name(), func(job context.Context) {

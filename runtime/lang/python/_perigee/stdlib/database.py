@@ -20,7 +20,8 @@ from .. import events, host, stdlib
 from . import sqlite
 
 READ, DEFERRED, WRITE, SNAPSHOT = range(4)  # sqlfile.Intent
-ERROR_NAMES = {1: 'SQLITE_ERROR', 4: 'SQLITE_ABORT', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL'}
+ERROR_NAMES = {
+    1: 'SQLITE_ERROR', 4: 'SQLITE_ABORT', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL', 14: 'SQLITE_CANTOPEN'}
 # SQLite takes a failed read for a corrupt file.
 FILE_ERRORS = _sqlite3.SQLITE_PERM, _sqlite3.SQLITE_IOERR, _sqlite3.SQLITE_FULL, _sqlite3.SQLITE_CANTOPEN, _sqlite3.SQLITE_CORRUPT
 
@@ -41,7 +42,8 @@ FIXED_PRAGMA = re.compile(
     rf'''(?P<query>\bpragma\b{SPACE}(?:{NAME}{SPACE}\.{SPACE})?['"`[]?(?:journal_mode|locking_mode|page_size)\b['"`\]]?)'''
     rf'''{SPACE}(?:={SPACE}{NAME}|\({SPACE}{NAME}{SPACE}\))|{COMMENT}|'[^']*+'|"[^"]*+"''', FLAGS)
 
-names: dict[str, str] = {}  # the name of each database, by its path
+names: dict[str, str] = {}  # the name of each database, by its path; that of a folder of tenants ends with a slash
+has_tenants = False
 numbers = itertools.count(1)
 announced = READ, 0  # the host's current intent and timeout
 
@@ -78,13 +80,34 @@ def without_fixed_pragmas(sql: str) -> str:
     return FIXED_PRAGMA.sub(lambda match: match['query'] or match[0], sql)
 
 
+def absolute(path: str) -> str:
+    return '/' + os.path.abspath(path).lstrip('/')
+
+
+def find_tenant(database: str, query: dict[str, str]) -> str | None:
+    """Returns the host's name for a tenant's database. A path that enters a folder of tenants may lead to nothing else."""
+    parts = os.path.join(os.getcwd(), database).split('/')
+    for end in range(2, len(parts) + 1):
+        if not (declared := names.get(absolute('/'.join(parts[:end])) + '/')):
+            continue
+        file = '/'.join(parts[end:])
+        if not (match := re.fullmatch(r'([a-z0-9][a-z0-9_-]{0,62})\.sqlite3', file)):
+            raise operational_error(_sqlite3.SQLITE_CANTOPEN, f'invalid file {file[:80]!r} among the databases {declared}: use NAME.sqlite3, '
+                                    'where NAME has 1 to 63 lower-case letters, digits, - and _, and starts with a letter or digit')
+        if query.keys() - {'mode'} or query.get('mode') == 'memory':
+            raise operational_error(_sqlite3.SQLITE_CANTOPEN, f'database {declared}/{match[1]} supports no URI parameter but mode=ro or mode=rw')
+        return f'{declared}.{match[1]}'
+    return None
+
+
 def find(database: str, is_uri: bool) -> str | None:
     """Returns the URI for a new connection, if database is the path of a replicated database."""
     query: dict[str, str] = {}
     if is_uri and database.startswith('file:'):
         parts = urllib.parse.urlsplit(database)
         database, query = urllib.parse.unquote(parts.path), dict(urllib.parse.parse_qsl(parts.query))
-    name = names.get('/' + os.path.abspath(database).lstrip('/'))
+    name = find_tenant(database, query) if has_tenants else None
+    name = name or names.get(absolute(database))
     if not name or query.get('mode') == 'memory' or query.get('vfs') == 'memdb':
         return None
     # The other parameters, such as nolock, would hide transactions from the host.
@@ -308,6 +331,8 @@ def before_snapshot() -> None:
 
 
 def patch(dbapi2: ModuleType, files: dict[str, str]) -> None:
+    global has_tenants
     names.update(files)
+    has_tenants = any(path.endswith('/') for path in files)
     stdlib.snapshot_hooks.append(before_snapshot)
     vars(dbapi2).update(Connection=Connection, Cursor=Cursor)
