@@ -29,6 +29,7 @@ type KeptStore struct {
 	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
 	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored
 	Location     string    `json:"location,omitempty"`      // "s3:NAME" for a blob store whose objects are not on the nodes
+	Many         bool      `json:"many,omitempty"`          // the database is only the catalog of tenants, whose data is in a namespace
 	Cell         uint16    `json:"cell,omitempty"`          // the group that has this part of a namespace
 }
 

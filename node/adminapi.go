@@ -23,6 +23,15 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 
 	// n.changes adds the changes that have no signed record to n.history. n.restores finds the code and state that the
 	// cluster lacks and a backup could supply. Fallback returns the manifest of a previous revision that still serves.
+	sql := &adminapi.SQL{
+		Member:     member,
+		Changes:    n.changes,
+		Groups:     n.groups,
+		Statements: n.sql,
+		Databases:  n.sqlAdmin,
+		Objects:    n.objectStore,
+		Fallback:   n.groups.Fallback,
+	}
 	n.adminAPI = &adminapi.API{
 		Member:  member,
 		Traffic: n.traffic,
@@ -86,17 +95,10 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Locator:  n.geoLocator,
 		},
 		Schedules: &adminapi.Schedules{Member: member, Rollouts: n.rollouts, Cron: n.cron},
-		SQL: &adminapi.SQL{
-			Member:     member,
-			Changes:    n.changes,
-			Groups:     n.groups,
-			Statements: n.sql,
-			Databases:  n.sqlAdmin,
-			Fallback:   n.groups.Fallback,
-		},
-		Startups: &adminapi.Startups{Member: member, Runtime: n.runtime},
-		State:    &adminapi.State{Member: member, Groups: n.groups, State: n.state, Changes: n.changes, Reports: n.monitor.States},
-		Usage:    &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
+		SQL:       sql,
+		Startups:  &adminapi.Startups{Member: member, Runtime: n.runtime},
+		State:     &adminapi.State{Member: member, Groups: n.groups, State: n.state, Changes: n.changes, Reports: n.monitor.States, SQL: sql},
+		Usage:     &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
 	}
 
 	// mux gets the routes that other nodes call. meshAdmin is for users, who log in through the mesh port.

@@ -33,7 +33,7 @@ var destructiveCommands = map[string]string{
 	"rm":                   "a function's code and secrets, and its data later or with --data",
 	"rollback":             "data that the revision drops or expires",
 	"secret rm":            "a secret's value",
-	"sql drop":             "a database",
+	"sql drop":             "a database, or that of a tenant",
 	"sql erase-history":    "the earlier versions of a database",
 	"sql import":           "the present tables",
 	"sql migrations apply": "whatever the migrations delete",

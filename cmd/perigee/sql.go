@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,17 +17,17 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/storage/kv"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 func newSQL(t *clusterTarget) *cobra.Command {
-	drop := newDrop(t, perigee.KindSQL, "DATABASE")
-	drop.Aliases = append([]string{"rm"}, commandAliases["rm"]...)
-
-	return newCommandGroup("sql", "Manage SQL databases",
+	c := newCommandGroup("sql", "Manage SQL databases",
 		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLProxy(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t),
-		drop)
+		newSQLDrop(t))
+	c.Long = tenantsHelp
+	return c
 }
 
 // database connects to a node through which a database's contents may pass.
@@ -33,7 +36,20 @@ func (t *clusterTarget) database(ctx context.Context, function, name string) (sq
 	if err != nil {
 		return sqltool.Database{}, err
 	}
-	return sqltool.Database{Client: p.Client, Function: function, Name: name}, nil
+	return t.databaseVia(ctx, p, function, name)
+}
+
+// databaseVia is database for a result of stateClient.
+func (t *clusterTarget) databaseVia(ctx context.Context, p *admin.UserClient, function, name string) (sqltool.Database, error) {
+	db := sqltool.Database{Client: p.Client, Function: function, Name: name}
+	if !sqltool.IsTenant(name) {
+		return db, nil
+	}
+	tenant, err := db.Tenant(ctx)
+	if err != nil {
+		return db, err
+	}
+	return t.databaseIn(ctx, p, db, tenant.Jurisdiction)
 }
 
 // withDatabase is like withClient, for a command whose arguments begin with FUNCTION DATABASE.
@@ -48,35 +64,76 @@ func (t *clusterTarget) withDatabase(run func(*cobra.Command, []string, sqltool.
 }
 
 func newSQLLs(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
-		Use:   "ls [FUNCTION]",
-		Short: "List databases with their sizes and history",
+	var pages pageFlags
+	c := &cobra.Command{
+		Use:   "ls [FUNCTION] [DATABASE]",
+		Short: "List databases with their sizes and history, or the tenants of one",
 		Long: "Ls lists each database on its primary, with the oldest time to which it can be restored and its current\n" +
-			"bookmark. `perigee state ls` also lists the replicas and set-aside copies.",
-		Example: "  perigee sql ls\n  perigee sql ls shop --json",
+			"bookmark. `perigee state ls` also lists the replicas and set-aside copies.\n\n" +
+			"A database with many = true has one row, with the number and the total size of its tenants. With that\n" +
+			"DATABASE, ls lists the tenants with their jurisdictions and places.",
+		Example: "  perigee sql ls\n  perigee sql ls shop --json\n  perigee sql ls sites tenants --limit 0",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := t.loadState(cmd.Context(), strings.Join(args, ""))
-			if err != nil {
+			if len(args) == 2 {
+				return t.listTenants(cmd, args, pages)
+			}
+			if err := rejectFlags(cmd, "needs a database with tenants", "after", "limit"); err != nil {
 				return err
 			}
-			list, out := []perigee.KeptStore{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
-			out.EmptyMessage = "no databases on the running nodes"
-			for _, k := range s.Databases {
-				if k.Role != kv.KeptPrimary && k.Role != kv.KeptRemoved {
-					continue
-				}
-				list = append(list, k)
-				since := "-"
-				if !k.HistorySince.IsZero() {
-					since = k.HistorySince.UTC().Format(time.RFC3339)
-				}
-				out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), display.Size(perigee.Bytes(k.Bytes)), perigee.Bytes(k.Limits.Size).String(),
-					display.Size(perigee.Bytes(k.HistoryBytes)), since, k.Bookmark)
-			}
-			printStateProblems(cmd.ErrOrStderr(), s)
-			return t.printTable(cmd, list, out)
+			return t.listDatabases(cmd, strings.Join(args, ""))
 		},
 	}
+	pages.register(c, "TENANT")
+	return c
+}
+
+// listedDatabase is a row of `perigee sql ls`.
+type listedDatabase struct {
+	perigee.KeptStore
+	Tenants *int `json:"tenants,omitempty"` // only with Many
+}
+
+func (t *clusterTarget) listDatabases(cmd *cobra.Command, function string) error {
+	s, err := t.loadState(cmd.Context(), function)
+	if err != nil {
+		return err
+	}
+
+	list, out := []listedDatabase{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
+	out.EmptyMessage = "no databases on the running nodes"
+	for _, k := range s.Databases {
+		if k.Role != kv.KeptPrimary && k.Role != kv.KeptRemoved {
+			continue
+		}
+
+		d, name, limit, since := listedDatabase{KeptStore: k}, k.Bucket, perigee.Bytes(k.Limits.Size).String(), "-"
+		if k.Many {
+			d = sumTenants(k, s.Objects)
+			name, limit = name+"/* ("+strconv.Itoa(*d.Tenants)+")", "-"
+		} else if !k.HistorySince.IsZero() {
+			since = k.HistorySince.UTC().Format(time.RFC3339)
+		}
+		list = append(list, d)
+		out.AddRow(k.Function, name, string(k.Node), formatBucketRole(k), display.Size(perigee.Bytes(d.Bytes)), limit,
+			display.Size(perigee.Bytes(d.HistoryBytes)), since, cmp.Or(d.Bookmark, "-"))
+	}
+	printStateProblems(cmd.ErrOrStderr(), s)
+	return t.printTable(cmd, list, out)
+}
+
+// sumTenants replaces the figures of a catalog with those of its tenants.
+func sumTenants(catalog perigee.KeptStore, namespaces []perigee.KeptStore) listedDatabase {
+	d := listedDatabase{KeptStore: catalog, Tenants: new(0)}
+	d.Bytes, d.HistoryBytes, d.HistorySince, d.Bookmark, d.Limits = 0, 0, time.Time{}, "", perigee.BucketLimits{}
+	isOther := func(k perigee.KeptStore) bool {
+		return k.Function != catalog.Function || k.Bucket != perigee.TenantNamespace(catalog.Bucket)
+	}
+	for _, k := range distinctStores(slices.DeleteFunc(slices.Clone(namespaces), isOther)) {
+		*d.Tenants += k.Keys
+		d.Bytes += k.Bytes
+		d.HistoryBytes += k.HistoryBytes
+	}
+	return d
 }
 
 func (t *clusterTarget) sqlOutput(cmd *cobra.Command, counts bool) sqltool.Output {
@@ -92,7 +149,7 @@ func newSQLShell(t *clusterTarget) *cobra.Command {
 			"function's writes, and is rolled back when the shell ends.\n\n" +
 			"If standard input is not a terminal, the first error ends the shell with status 1. --json prints one line\n" +
 			"for each statement, as `perigee sql exec` does.",
-		Example: "  perigee sql shell shop main\n  perigee sql shell shop main < seed.sql",
+		Example: "  perigee sql shell shop main\n  perigee sql shell sites tenants/acme\n  perigee sql shell shop main < seed.sql",
 		RunE: t.withDatabase(func(cmd *cobra.Command, _ []string, db sqltool.Database) error {
 			in, isFile := cmd.InOrStdin().(*os.File)
 			interactive := isFile && term.IsTerminal(int(in.Fd()))
@@ -115,7 +172,8 @@ func newSQLExec(t *clusterTarget) *cobra.Command {
 			"\"last_row_id\". Each row is an object, and a blob is {\"blob\": BASE64}.\n\n" +
 			"SQL may hold several statements. Each has its own result and commits by itself, unless it follows BEGIN.",
 		Example: "  perigee sql exec shop main 'SELECT * FROM products'\n" +
-			"  perigee sql exec shop main 'UPDATE products SET stock = ? WHERE name = ?' --param 12 --param tea --json",
+			"  perigee sql exec shop main 'UPDATE products SET stock = ? WHERE name = ?' --param 12 --param tea --json\n" +
+			"  perigee sql exec sites tenants/acme 'SELECT count(*) FROM pages'",
 		RunE: t.withDatabase(func(cmd *cobra.Command, args []string, db sqltool.Database) error {
 			conn, statement := &sqltool.Conn{Database: db}, sqlapi.Statement{SQL: sqlapi.EndCommentsAtCR(args[2])}
 			defer conn.Close()

@@ -18,7 +18,7 @@ func newSQLRestore(t *clusterTarget) *cobra.Command {
 			"`perigee sql history` shows what can be restored. To look first, use `perigee sql export --at POINT`.\n\n" +
 			"The restore is one new transaction, and prints the bookmark that undoes it. It affects neither the code nor\n" +
 			"the function's other data. On a terminal, restore asks for confirmation.\n\n" + undoHelp,
-		Example: "  perigee sql restore shop main 15m\n  perigee sql restore shop main 0000000000000001-000000000000002a",
+		Example: "  perigee sql restore shop main 15m\n  perigee sql restore shop main 0000000000000001-000000000000002a\n  perigee sql restore sites tenants/acme 2h",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			point, err := parseRestorePoint(args[2], time.Now())
 			if err != nil {

@@ -16,10 +16,12 @@ import (
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/internal/sys/osfile"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 func newSQLImport(t *clusterTarget) *cobra.Command {
-	return addUndoFlags(&cobra.Command{
+	var jurisdiction string
+	c := addUndoFlags(&cobra.Command{
 		Use:   "import FUNCTION DATABASE FILE",
 		Short: "Replace a database with a SQLite file or a SQL dump",
 		Long: "FILE is a SQLite database, the output of sqlite3's .dump or of `wrangler d1 export`, or - for standard input.\n" +
@@ -27,18 +29,33 @@ func newSQLImport(t *clusterTarget) *cobra.Command {
 			"replaces the whole database in one transaction, and prints the bookmark that undoes this. The function's\n" +
 			"writes wait or fail while that transaction commits. On a terminal, import asks for confirmation.\n\n" +
 			undoHelp + "\n\n" +
-			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.",
-		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -",
-		RunE: t.withDatabase(func(cmd *cobra.Command, args []string, db sqltool.Database) error {
-			if _, err := db.Bookmark(cmd.Context(), ""); err != nil { // before a long conversion
+			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.\n\n" +
+			"A tenant that does not exist is created only with --jurisdiction. To change a tenant's jurisdiction, export it,\n" +
+			"drop it, and import it.",
+		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -\n" +
+			"  perigee sql import sites tenants/acme acme.sqlite3 --jurisdiction eu",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var db sqltool.Database
+			var create func() error
+			if cmd.Flags().Changed("jurisdiction") {
+				db, create, err = t.newTenantForImport(cmd.Context(), args, jurisdiction)
+			} else if db, err = t.database(cmd.Context(), args[0], args[1]); err == nil {
+				_, err = db.Bookmark(cmd.Context(), "") // before a long conversion
+			} else if strings.Contains(err.Error(), tenant.NotCreatedText) {
+				err = fmt.Errorf("%w; to create it, add --jurisdiction with a jurisdiction or none", err)
+			}
+			if err != nil {
 				return err
 			}
-			return sqltool.WithScratchFile(func(scratch string) error { return t.importDatabase(cmd, db, args[2], scratch) })
-		}),
+			return sqltool.WithScratchFile(func(scratch string) error { return t.importDatabase(cmd, db, args[2], scratch, create) })
+		},
 	})
+	c.Flags().StringVar(&jurisdiction, "jurisdiction", "", "create the tenant if it does not exist, with the jurisdiction `NAME`, such as eu, or none")
+	return c
 }
 
-func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, source, scratch string) error {
+// importDatabase calls create, unless it is nil, once the source has been checked.
+func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, source, scratch string, create func() error) error {
 	path := source
 	if source == "-" {
 		path, source = "", "standard input"
@@ -81,9 +98,16 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 		return err
 	}
 
+	if create != nil {
+		if err := create(); err != nil {
+			return err
+		}
+	}
 	result, err := db.Import(cmd.Context(), show.StartTransfer("sending the database", info.Size()).Reader(file))
 	show.ClearPending()
-	if err != nil {
+	if err != nil && create != nil {
+		return fmt.Errorf("%w; the tenant exists, and is empty if it is new: import it again, or drop it", err)
+	} else if err != nil {
 		return err
 	}
 	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, replacementHint(db, result))
@@ -112,7 +136,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 		Long: "Export writes the database as of one moment, while the function keeps running. FILE must not exist, and gets\n" +
 			"its name only when it is complete. Use - for standard output.\n\n" +
 			"To export a replica while there is no primary, or a copy that was set aside, use `perigee state export --id`.",
-		Example: "  perigee sql export shop main shop.sqlite3\n  perigee sql export shop main - --dump | gzip > shop.sql.gz\n  perigee sql export shop main before.sqlite3 --at 2h",
+		Example: "  perigee sql export shop main shop.sqlite3\n  perigee sql export shop main - --dump | gzip > shop.sql.gz\n  perigee sql export shop main before.sqlite3 --at 2h\n  perigee sql export sites tenants/acme acme.sqlite3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			point, err := parseRestorePoint(at, time.Now())
 			if err != nil && cmd.Flags().Changed("at") {

@@ -39,9 +39,9 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 		Use:     "proxy FUNCTION DATABASE [-- COMMAND...]",
 		Short:   "Offer a database to libSQL clients on this machine",
 		Long:    proxyHelp,
-		Example: "  perigee sql proxy shop main\n  perigee sql proxy shop main -- npx drizzle-kit studio",
+		Example: "  perigee sql proxy shop main\n  perigee sql proxy shop main -- npx drizzle-kit studio\n  perigee sql proxy sites tenants/acme",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			link, token := t.link(args[0]), rand.Text()
+			link, token := t.link(args[0], args[1]), rand.Text()
 			defer link.Close()
 			client, err := link.Client(cmd.Context())
 			if err != nil {
@@ -52,11 +52,11 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			probe.Close()
-			table, err := migrationsTable(cmd.Context(), client, args[0], args[1])
+			declared, err := declarationOf(cmd.Context(), probe.Database)
 			if err != nil {
 				return err
 			}
-			handler := storeproxy.NewSQL(link, args[1], table, token)
+			handler := storeproxy.NewSQL(link, args[1], declared.MigrationsTable, token)
 			defer handler.Close()
 			return t.serveProxy(cmd, args, handler, func(url string) []string { return sqlapi.SQLVariables(url, token) })
 		},
@@ -64,16 +64,17 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 	return withPortFlag(c)
 }
 
-// migrationsTable returns "" for the default, and for the database of a removed function.
-func migrationsTable(ctx context.Context, c *admin.Client, function, database string) (string, error) {
-	fn, _, err := c.Function(ctx, function)
+// declarationOf returns the live revision's declaration of a database or a tenant. It is empty if there is none.
+func declarationOf(ctx context.Context, db sqltool.Database) (perigee.Database, error) {
+	fn, _, err := db.Client.Function(ctx, db.Function)
 	if errors.Is(err, admin.ErrNotFound) {
-		return "", nil
+		return perigee.Database{}, nil
 	} else if err != nil {
-		return "", err
+		return perigee.Database{}, err
 	}
+	name, _, _ := strings.Cut(db.Name, "/")
 	declared := fn.Live.Manifest.SQL
-	return declared[manifest.DeclaredName(declared, database)].MigrationsTable, nil
+	return declared[manifest.DeclaredName(declared, name)], nil
 }
 
 func newBlobProxy(t *clusterTarget) *cobra.Command {
@@ -84,7 +85,7 @@ func newBlobProxy(t *clusterTarget) *cobra.Command {
 		Example: "  perigee blob proxy shop\n  perigee blob proxy shop photos -- rclone sync ./photos perigee:photos",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			operands, _ := splitAtDash(cmd, args)
-			handler := &storeproxy.S3{Link: t.link(args[0]), Store: strings.Join(operands[1:], ""), Secret: rand.Text()}
+			handler := &storeproxy.S3{Link: t.link(args[0], ""), Store: strings.Join(operands[1:], ""), Secret: rand.Text()}
 			defer handler.Link.Close()
 			buckets, err := listBuckets(cmd.Context(), handler)
 			if err != nil {
@@ -106,8 +107,8 @@ func withPortFlag(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// link connects as stateClient does, as often as necessary.
-func (t *clusterTarget) link(function string) *storeproxy.Link {
+// link connects as stateClient does, as often as necessary. database may be "".
+func (t *clusterTarget) link(function, database string) *storeproxy.Link {
 	var cluster perigee.ClusterID
 	return &storeproxy.Link{Function: function, Dial: func(ctx context.Context) (*admin.Client, func(), error) {
 		own := *t
@@ -116,12 +117,16 @@ func (t *clusterTarget) link(function string) *storeproxy.Link {
 		if err == nil && cluster != "" && p.Cluster != cluster {
 			err = errors.New("another cluster was selected since the proxy started: start it again")
 		}
+		var db sqltool.Database
+		if err == nil {
+			db, err = own.databaseVia(ctx, p, function, database)
+		}
 		if err != nil {
 			own.close()
 			return nil, nil, err
 		}
 		cluster = p.Cluster
-		return p.Client, own.close, nil
+		return db.Client, own.close, nil
 	}}
 }
 

@@ -68,6 +68,7 @@ func (c Change) Description() string {
 		ActionStateRestore:    "restored the data of " + c.Function + " from a backup",
 		ActionStateCopy:       "copied the data of " + c.Function + " to " + target,
 		ActionStoreDrop:       "deleted " + target + " of " + c.Function,
+		ActionSQLCreate:       "created database " + target + " of " + c.Function,
 		ActionSQLImport:       "imported database " + target + " of " + c.Function,
 		ActionSQLRestore:      "restored database " + target + " of " + c.Function,
 		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
@@ -146,6 +147,7 @@ const (
 	ActionStoreDrop    Action = "store_drop"    // Target is the kind and the name, such as "bucket carts"
 
 	// Target is the name of the database. Statements are not recorded.
+	ActionSQLCreate       Action = "sql_create"
 	ActionSQLImport       Action = "sql_import"
 	ActionSQLRestore      Action = "sql_restore"
 	ActionSQLMigrate      Action = "sql_migrate"

@@ -61,8 +61,8 @@ func (api *Objects) listCells(o objectRequest) (any, error) {
 	return list, nil
 }
 
-func (api *Objects) siteOf(key group.Key) admin.ObjectSite {
-	v, site := api.View(), admin.ObjectSite{Cell: key.Cell, Jurisdiction: key.Jurisdiction().String()}
+func (m *Member) siteOf(key group.Key) admin.ObjectSite {
+	v, site := m.View(), admin.ObjectSite{Cell: key.Cell, Jurisdiction: key.Jurisdiction().String()}
 	if h := key.LatestPrimary(v); h != nil {
 		site.Node = h.Node
 	}

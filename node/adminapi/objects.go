@@ -234,7 +234,9 @@ func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error)
 
 func (api *Objects) dropObjects(o objectRequest) (any, error) {
 	o.namespace = o.PathValue("class") // a new class may have the name of a deleted one's namespace
-	if err := o.checkNotTenants(); err != nil {
+
+	// `perigee rm --data` also drops the catalog.
+	if err := o.checkNotTenants(); err != nil && api.View().Desired.Functions[o.function] != nil {
 		return nil, err
 	}
 	if class, inUse := manifest.ClassOf(o.live, o.namespace); inUse {

@@ -190,15 +190,17 @@ func (api *API) routes() []adminRoute {
 		// # SQL databases
 		//
 		// A node that the function's placement excludes responds with 403 before it reads the body. `POINT` is a bookmark or
-		// a time.
+		// a time. For a database with `many = true`, `{database}` names one tenant, as in `tenants%2Facme`. A node outside that
+		// tenant's jurisdiction also responds with 403, except on the routes from `tenants` on, which carry no rows.
 
 		// Takes a stream of [SQL requests](sql-api.md), and streams a response to each. They share one connection, whose open
 		// transaction is rolled back when the stream ends.
 		{"POST /v1/sql/{function}/{database}/run", api.functionInScope, stream(api.SQL.serveSQLRun)},
-		// A list of `name` and `applied_at`.
+		// A list of `name` and `applied_at`. For a tenant, it ends with the pending migrations of the live revision, whose
+		// `applied_at` is empty.
 		{"GET /v1/sql/{function}/{database}/migrations", api.functionInScope, stream(api.SQL.serveSQLMigrations)},
 		// Takes a list of `name` and `sql`, and applies those that are pending. The result has `applied` and the bookmark
-		// `before`.
+		// `before`. For a tenant, an empty list stands for the migrations of the live revision.
 		{"POST /v1/sql/{function}/{database}/migrations", api.functionInScope, stream(api.SQL.serveSQLMigrations)},
 		// The current bookmark, as a JSON string. It takes `at=POINT`.
 		{"GET /v1/sql/{function}/{database}/bookmark", api.functionInScope, api.SQL.sqlCommand(sqldb.Bookmark, "")},
@@ -216,6 +218,19 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/sql/{function}/{database}/erase-history", api.functionInScope, api.SQL.sqlCommand(sqldb.EraseHistory, admin.ActionSQLEraseHistory)},
 		// Deletes a database that is no longer declared.
 		{"POST /v1/sql/{function}/{database}/delete", api.functionInScope, api.SQL.sqlCommand(sqldb.Delete, admin.ActionSQLDelete)},
+		// A `TenantPage` of the database with `many = true`. It takes `after=TENANT` and `limit`, which is at most 1,000.
+		{"GET /v1/sql/{function}/{database}/tenants", api.functionInScope, api.SQL.tenantHandler(allTenants, api.SQL.listTenants)},
+		// For each cell, how many `databases` it has, and how many are `unchecked`, `behind` or `failing` with the live revision's
+		// migrations. The `failures` have a `cause` only within the cell's jurisdiction.
+		{"GET /v1/sql/{function}/{database}/progress", api.functionInScope, api.SQL.tenantHandler(allTenants, api.SQL.listMigrationProgress)},
+		// A `Tenant`.
+		{"GET /v1/sql/{function}/{database}/tenant", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.getTenant)},
+		// Creates a tenant, and returns the `Tenant`. It takes `jurisdiction`, and responds with 409 if the tenant has another one.
+		{"POST /v1/sql/{function}/{database}/create", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.createTenant)},
+		// Erases a tenant. The result is an `Erasure`, which says who still has the data.
+		{"POST /v1/sql/{function}/{database}/erase", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.eraseTenant)},
+		// The `Erasure` for all erased tenants of the function, or 409 if this tenant exists.
+		{"GET /v1/sql/{function}/{database}/erasure", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.checkErasure)},
 
 		// # Durable Objects
 		//

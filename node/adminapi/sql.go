@@ -20,8 +20,10 @@ import (
 	"github.com/perigee-edge/perigee/node/monitor/history"
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
+	"github.com/perigee-edge/perigee/storage/objectdb"
 	"github.com/perigee-edge/perigee/storage/sqldb"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // maxSQLRequestBytes limits one request of a stream, and a list of migrations.
@@ -35,17 +37,34 @@ type SQL struct {
 	Groups     *group.Service
 	Statements *sqldb.Service
 	Databases  *sqldb.Admin
+	Objects    *objectdb.Service
 	Fallback   func(*perigee.View, *perigee.Function) *perigee.Manifest
 }
 
-// declaredDatabase returns the declaration of a request's database, from the live revision or else from one that may still
-// serve. The request may give either of its names. StoredAs is always set in the result, and is STORED/TENANT for a tenant.
+// declaredDatabase is declaration for a request's database. StoredAs is STORED/TENANT for a tenant.
 func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	function := r.PathValue("function")
 	name, tenant, isTenant := strings.Cut(r.PathValue("database"), "/")
 	if err := api.checkDatabaseAccess(r); err != nil {
 		return perigee.Database{}, err
 	}
+
+	d, err := api.declaration(function, name)
+	switch {
+	case err != nil:
+	case d.Many && !isTenant: // statements in the catalog could hide databases, or revive erased ones
+		err = errNeedsTenant(function, name)
+	case isTenant && !d.Many:
+		err = errNoTenants(name)
+	case isTenant:
+		d.StoredAs += "/" + tenant
+	}
+	return d, err
+}
+
+// declaration returns a database from the live revision, or else from one that may still serve. name may be either of its
+// names. StoredAs is always set in the result.
+func (api *SQL) declaration(function, name string) (perigee.Database, error) {
 	fn := api.View().Desired.Functions[function]
 	if fn == nil {
 		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed, or its first deploy failed: deploy it again, or save its database with `perigee sql export`, under the name that `perigee sql ls` shows", function)
@@ -64,12 +83,6 @@ func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 		return d, group.Errorf(http.StatusNotFound, "%s has no database %.80q: declare it with [sql.NAME] in its perigee.toml", function, name)
 	case d.Function != "":
 		return d, group.Errorf(http.StatusConflict, "database %s belongs to %s: name that function instead", name, d.Function)
-	case d.Many && !isTenant: // statements in the catalog could hide databases, or revive erased ones
-		return d, group.Errorf(http.StatusConflict, "%s has a database for each tenant: name one, as in %[1]s/TENANT", name)
-	case isTenant && !d.Many:
-		return d, group.Errorf(http.StatusNotFound, "database %s has no tenants, because it lacks many = true", name)
-	case isTenant:
-		d.StoredAs += "/" + tenant
 	}
 	return d, nil
 }
@@ -87,6 +100,9 @@ func (api *SQL) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 	stream := http.NewResponseController(w)
 	_ = stream.EnableFullDuplex() // only needed for HTTP/1
 	declared, err := api.declaredDatabase(r)
+	if err == nil {
+		err = api.checkTenant(r, declared.StoredAs)
+	}
 	if err != nil {
 		writeDatabaseError(w, err)
 		return
@@ -184,6 +200,14 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 			writeDatabaseError(w, err)
 			return
 		}
+
+		// Only its deletion treats a catalog as a database.
+		mayBeCatalog := undeclared != nil && operation != sqldb.Delete && !strings.Contains(c.Database, "/")
+		if mayBeCatalog && (declared.Many || api.hasTenants(r.Context(), tenant.Set{Function: c.Function, Database: c.Database})) {
+			writeDatabaseError(w, errNeedsTenant(c.Function, c.Database))
+			return
+		}
+
 		result, err := api.Databases.Do(r.Context(), c)
 		if isNotFound(err) && undeclared != nil {
 			err = undeclared
@@ -215,6 +239,9 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 // serveSQLMigrations lists the applied migrations, or for a POST applies the pending ones among those in the body.
 func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 	declared, err := api.declaredDatabase(r)
+	if err == nil {
+		err = api.checkTenant(r, declared.StoredAs)
+	}
 	if err != nil {
 		writeDatabaseError(w, err)
 		return
@@ -224,12 +251,21 @@ func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 		function, database := r.PathValue("function"), declared.StoredAs
 		if r.Method != http.MethodPost {
 			list, err := api.Statements.AppliedMigrations(r.Context(), function, database, declared.MigrationsTable)
-			return append([]sqlapi.AppliedMigration{}, list...), err
+			if err != nil || !declared.Many {
+				return append([]sqlapi.AppliedMigration{}, list...), err
+			}
+			return api.addPendingMigrations(r, database, list)
 		}
 		var all []sqlapi.Migration
 		if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxSQLRequestBytes)).Decode(&all); err != nil {
 			return nil, fmt.Errorf("read the migrations: %w", err)
 		}
+		if len(all) == 0 && declared.Many {
+			if all, err = api.liveMigrations(r, database); err != nil {
+				return nil, err
+			}
+		}
+
 		migrate := api.Statements.Migrate
 		if r.URL.Query().Get("no-undo") == "true" {
 			migrate = api.Statements.MigrateWithoutUndo

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/node/access"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/monitor"
@@ -22,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/node/peercall"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/kv"
+	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
 // valueUploadTimeout limits the upload of one value.
@@ -35,6 +37,7 @@ type State struct {
 	State   *kv.Service
 	Changes *history.Recorder
 	Reports *monitor.States
+	SQL     *SQL
 }
 
 // serveState lists the buckets on all nodes, and describes how each function's state is replicated.
@@ -87,6 +90,7 @@ func (api *State) serveState(r *http.Request) (any, error) {
 			}
 		}
 	}
+	markCatalogs(survey.View, &out)
 	for _, list := range [][]perigee.KeptStore{out.Buckets, out.Databases, out.Blobs, out.Objects} {
 		slices.SortFunc(list, func(a, b perigee.KeptStore) int {
 			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
@@ -214,6 +218,11 @@ func (api *State) serveStateDrop(r *http.Request) (any, error) {
 	if h, err := api.statePrimary(function); h == nil {
 		return nil, err
 	}
+	if query.Get("kind") == perigee.KindSQL {
+		if err := api.SQL.dropTenants(r.Context(), tenant.Set{Function: function, Database: query.Get("name")}); err != nil {
+			return nil, err
+		}
+	}
 	dropped, err := api.State.Drop(r.Context(), function, query.Get("kind"), query.Get("name"))
 	if err != nil {
 		return nil, err
@@ -224,4 +233,18 @@ func (api *State) serveStateDrop(r *http.Request) (any, error) {
 		Target:   dropped,
 	})
 	return struct{}{}, nil
+}
+
+// markCatalogs sets KeptStore.Many. A catalog that is no longer declared is known by the namespace of its tenants.
+func markCatalogs(v *perigee.View, s *admin.State) {
+	for i, k := range s.Databases {
+		namespace := perigee.TenantNamespace(k.Bucket)
+		if fn := v.Desired.Functions[k.Function]; fn != nil {
+			if d, declared := manifest.FindStored(fn.Live.Manifest.SQL, k.Bucket); declared {
+				s.Databases[i].Many = d.Many
+				continue
+			}
+		}
+		s.Databases[i].Many = slices.ContainsFunc(s.Objects, func(n perigee.KeptStore) bool { return n.Function == k.Function && n.Bucket == namespace })
+	}
 }

@@ -39,7 +39,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 		case err != nil && (declaresObjects(next.Live) || mayHaveObjects(live)): // other functions can be deployed during an outage
 			return fmt.Errorf("the placement is not within %s, so check that no Durable Object or tenant has the jurisdiction %q: %w", j.Group(), j, err)
 		case string(answer) == "true":
-			return fmt.Errorf("a Durable Object or tenant at the primary of %s has the jurisdiction %q: keep placement.residency within %s until you have deleted all of them with `perigee objects rm` or `perigee sql erase`, or deploy under another name", next.Name, j, j.Group())
+			return fmt.Errorf("a Durable Object or tenant at the primary of %s has the jurisdiction %q: keep placement.residency within %s until you have deleted all of them with `perigee objects rm` or `perigee sql drop`, or deploy under another name", next.Name, j, j.Group())
 		}
 	}
 	return nil

@@ -49,9 +49,12 @@ func Describe(k perigee.KeptStore) string {
 type storeName struct{ kind, name string }
 
 func (n storeName) String() string {
+	database, hasTenants := perigee.TenantsOfNamespace(n.name)
 	switch workflow, isWorkflow := perigee.WorkflowOfClass(n.name); {
 	case n.kind == perigee.KindObjects && isWorkflow:
 		return "Workflow " + workflow
+	case n.kind == perigee.KindObjects && hasTenants:
+		return "database " + database + "/*"
 	case n.kind == perigee.KindObjects:
 		return "object namespace " + n.name
 	case n.name == Messages:

@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -70,6 +71,7 @@ const (
 	Restore       = "restore"
 	EraseHistory  = "erase-history"
 	Delete        = "delete"
+	DeleteTenants = "delete-tenants" // like Delete, but leaves the catalog to the caller
 )
 
 // NewAdmin registers an Admin with the groups.
@@ -145,10 +147,18 @@ func (s *Admin) Do(ctx context.Context, c AdminCommand) (io.ReadCloser, error) {
 func (s *Admin) findTenant(ctx context.Context, c AdminCommand, t tenant.Target) (*tenant.Address, error) {
 	p, err := s.cfg.Catalog.Find(ctx, t)
 	if err != nil {
-		e := tenant.AsError(err)
-		return nil, group.Errorf(failure(e).status, "%v", e)
+		return nil, CatalogError(err)
 	}
 	return p.Address(), s.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction())
+}
+
+// CatalogError converts an error of package tenant, which may be nil, into a group.StatusError.
+func CatalogError(err error) error {
+	if _, hasStatus := errors.AsType[*group.StatusError](err); hasStatus || err == nil {
+		return err
+	}
+	e := tenant.AsError(err)
+	return group.Errorf(failure(e).status, "%v", e)
 }
 
 func (s *Admin) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -77,14 +77,14 @@ func (s *Admin) run(ctx context.Context, c AdminCommand) (io.ReadCloser, error) 
 		err = f.KeepUndoPoint(ctx) // keeps the current version restorable; does nothing while some nodes are too old
 	case EraseHistory:
 		err = f.EraseHistory(ctx)
-	case Delete:
+	case Delete, DeleteTenants:
 		// Removed is set once the stored state reflects a manifest without the database. i is valid here, because a database
 		// that is neither declared nor stored was refused above.
-		if c.Declared || c.tenant != nil || summary.Databases[i].Removed.IsZero() {
+		if c.Declared || c.tenant != nil || summary.Databases[i].Removed.IsZero() || s.cfg.Groups.OnHold(v, g) {
 			return nil, group.Errorf(http.StatusConflict, "database %s is in use: deploy %s without it first, and wait for the rollout to finish", c.Database, c.Function)
 		}
-		if err := s.dropTenants(ctx, c); err != nil {
-			return nil, explain(c, err)
+		if err = s.dropTenants(ctx, c); err != nil || c.Operation == DeleteTenants {
+			break
 		}
 		drop := &store.Command{ID: store.NewRequestID(g.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
 

@@ -159,3 +159,17 @@ func TestMigrationResumesAfterFailoverAndKeepsCausesInJurisdiction(t *testing.T)
 		}
 	})
 }
+
+func TestOperatorsStatementsStayWithinJurisdiction(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		w.app("fra-1", firstSQL).catalog("PUT", "/acme?jurisdiction=eu", "201")
+		w.operate("fra-2", "acme", "SELECT * FROM t")
+
+		conn := w.node("iad-1").Connect(sites.Name, "tenants/acme")
+		defer conn.Close()
+		resp := conn.Run(w.t.Context(), &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "SELECT * FROM t"}}})
+		if resp.Error == nil || resp.Error.Reason != sqlapi.Forbidden {
+			t.Errorf("error = %+v", resp.Error)
+		}
+	})
+}

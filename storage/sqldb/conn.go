@@ -62,7 +62,7 @@ func (s *Service) Connect(function, database string) *Conn {
 	database, name, isTenant := strings.Cut(database, "/")
 	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
 	if isTenant {
-		c.tenant = &tenantLink{target: tenant.Target{Set: tenant.Set(c.key), Name: name}}
+		c.tenant = &tenantLink{target: tenant.Target{Set: tenant.Set(c.key), Name: name}, confined: true}
 	}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
 		c.maxSize = int64(manifest.ByStoredName(fn.Live.Manifest.SQL)[database].Size)

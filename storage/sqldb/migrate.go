@@ -194,7 +194,11 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 	if _, err := m.query("COMMIT"); err != nil {
 		// The primary refuses a commit that could not be undone. Only the text identifies that error on another node.
 		if strings.Contains(err.Error(), pagedb.NoUndoText) {
-			err = fmt.Errorf("%w, or save an export and run `perigee sql migrations apply %s %s --no-undo`", err, m.conn.key.Function, m.conn.key.Database)
+			database := m.conn.key.Database
+			if m.conn.tenant != nil {
+				database = m.conn.tenant.target.String()
+			}
+			err = fmt.Errorf("%w, or save an export and run `perigee sql migrations apply %s %s --no-undo`", err, m.conn.key.Function, database)
 		}
 		return report, err
 	}

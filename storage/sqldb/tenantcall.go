@@ -25,6 +25,8 @@ const maxSchemaChecks = 3
 type tenantLink struct {
 	target  tenant.Target
 	tenants *Tenants // nil for an operator, whose calls need no migrations
+	// confined refuses a database whose jurisdiction excludes this node. The name may get one while an operator is connected.
+	confined bool
 
 	// place is where the latest call that may write has gone. Only that cell has its session and its receipt.
 	place atomic.Pointer[tenant.Place]
@@ -102,8 +104,14 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 }
 
 // checkPlacement refuses a request that a gateway has placed for an erased database of the same name, and so outside the
-// jurisdiction of this one.
+// jurisdiction of this one. It also refuses an operator there.
 func (c *Conn) checkPlacement(ctx context.Context, p tenant.Place) *sqlapi.Error {
+	if c.tenant.confined {
+		if err := c.service.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction()); err != nil {
+			return tenant.AsError(err)
+		}
+	}
+
 	t := c.tenant.tenants
 	if t == nil || p.Jurisdiction == "" || !reqctx.IsPlacedFor(ctx, c.key.Function, t.name+"/"+p.Name) {
 		return nil

@@ -214,7 +214,7 @@ func TestRemovedFunctionKeepsTenantsInTheirJurisdiction(t *testing.T) {
 			setFunctions(w, map[string]*perigee.Function{sites.Name: resident})
 			w.app("fra-1", firstSQL).catalog("PUT", "/acme?jurisdiction=eu", "201 ")
 			setFunctions(w, nil)
-			if err := w.state("fra-1").CheckKeepsJurisdictions(w.t.Context(), deployed()); err == nil || !strings.Contains(err.Error(), "perigee sql erase") {
+			if err := w.state("fra-1").CheckKeepsJurisdictions(w.t.Context(), deployed()); err == nil || !strings.Contains(err.Error(), "perigee sql drop") {
 				w.t.Errorf("a placement without the residency: %v", err)
 			}
 			w.check(w.state("fra-1").CheckKeepsJurisdictions(w.t.Context(), deployed("eu27")))

@@ -85,6 +85,15 @@ func (t *Tenants) Migrate(ctx context.Context, name string) (sqlapi.MigrationRep
 	return report, err
 }
 
+// Migrations returns the revision's migrations. The caller must not change them.
+func (t *Tenants) Migrations(ctx context.Context) ([]sqlapi.Migration, error) {
+	all, err := t.loadMigrations(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return all.files, nil
+}
+
 // migrate also returns the schema that it has last seen, which is from before the migrations if it has applied any.
 func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates bool) (report sqlapi.MigrationReport, schema uint64, err error) {
 	all, err := t.loadMigrations(ctx)

@@ -74,8 +74,11 @@ func (t Target) check() error {
 	return nil
 }
 
+// NotCreatedText identifies the error of an unknown name where only its text arrives.
+const NotCreatedText = "it has not been created, or was erased"
+
 func (t Target) errNotFound() error {
-	return sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %s: it has not been created, or was erased", t.Function, t)
+	return sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %s: %s", t.Function, t, NotCreatedText)
 }
 
 func (t Target) errJurisdiction(p Place) error {
