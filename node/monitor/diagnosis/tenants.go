@@ -24,11 +24,16 @@ func (s *Snapshot) tenantMigrationProblems() (out []admin.Problem) {
 			add(admin.ProblemMigrationFailing, admin.SeverityWarning, describeFailingTenants(&c))
 		}
 
-		switch waiting := c.Behind - c.Failing; {
-		case waiting > 0 && c.AwaitsRollout:
-			add(admin.ProblemMigrationPending, admin.SeverityInfo, fmt.Sprintf("are behind (%d of %d), and are migrated when they are used or the rollout has finished", waiting, c.Databases))
-		case waiting > 0:
-			add(admin.ProblemMigrationPending, admin.SeverityInfo, fmt.Sprintf("are behind (%d of %d), and are being migrated", waiting, c.Databases))
+		// This problem quotes nothing, so its numbers also reach the nodes outside the function's residency.
+		counts := fmt.Sprintf("are behind (%d of %d, with %d failing)", c.Behind, c.Databases, c.Failing)
+		switch {
+		case c.Behind == 0:
+		case c.Behind == c.Failing:
+			add(admin.ProblemMigrationPending, admin.SeverityInfo, counts)
+		case c.AwaitsRollout:
+			add(admin.ProblemMigrationPending, admin.SeverityInfo, counts+", and are migrated when they are used or the rollout has finished")
+		default:
+			add(admin.ProblemMigrationPending, admin.SeverityInfo, counts+", and are being migrated")
 		}
 	}
 	return out

@@ -26,7 +26,7 @@ func TestTenantsThatAreBehindOrFailingAreCounted(t *testing.T) {
 		!strings.Contains(failing.Message, "(2 of 10)") || !strings.Contains(failing.Message, "tenants/acme fails at 2.sql:3") {
 		t.Errorf("failing = %+v", failing)
 	}
-	if pending.Severity != admin.SeverityInfo || !strings.Contains(pending.Message, "(3 of 10)") {
+	if pending.Severity != admin.SeverityInfo || !strings.Contains(pending.Message, "(5 of 10, with 2 failing)") {
 		t.Errorf("pending = %+v", pending)
 	}
 }
