@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"time"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // A transaction of up to MaxDiffPages pages is one OpCommitPages. A larger one is first written by OpStagePages, where no
@@ -65,8 +67,9 @@ func (databaseExtension) layout() *layout { return &databaseLayout }
 
 func (databaseExtension) validate(op *Op) error {
 	c := op.Pages
-	_, _, object := ParseObjectDatabase(op.Bucket)
-	validForObject := object && op.Kind <= OpTidyDatabase
+	namespace, _, object := ParseObjectDatabase(op.Bucket)
+	_, isTenant := perigee.TenantsOfNamespace(namespace)
+	validForObject := object && (op.Kind <= OpTidyDatabase || (isTenant && op.Kind == OpEraseHistory))
 
 	switch {
 	case op.Bucket == "" || (IsObject(op.Bucket) && !validForObject):
@@ -121,6 +124,9 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		return OpResult{}, VersionChanged
 	}
 
+	if isMissingObject && op.Kind == OpEraseHistory { // its history may have moved with it
+		return OpResult{}, NotOwner
+	}
 	if d == nil {
 		if !writesPages && op.Kind != OpConfigureDatabase { // there is nothing to tidy, retire, drop or erase
 			return OpResult{}, Succeeded

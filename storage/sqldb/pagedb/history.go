@@ -154,7 +154,10 @@ func (f *File) changeHistory(ctx context.Context, kind store.OpKind) error {
 		return replica.ErrNotLeader
 	}
 	c := &store.Command{ID: store.NewRequestID(f.key.group.Now()), Ops: []store.Op{{Kind: kind, Bucket: f.key.name}}}
-	_, err := f.set.cfg.Write(ctx, f.key.group, c, false)
+	result, err := f.set.cfg.Write(ctx, f.key.group, c, false)
+	if err == nil && result.Failure == store.NotOwner {
+		return ErrMoved
+	}
 	return err
 }
 
