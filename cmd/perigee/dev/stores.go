@@ -45,15 +45,24 @@ func (k *keptStores) file(function, kind, name string) string {
 	if kind == perigee.KindSQL {
 		return filepath.Join(k.dir, function, name+".sqlite3")
 	}
+	if database, ok := perigee.TenantsOfNamespace(name); ok && kind == perigee.KindObjects {
+		return filepath.Join(k.dir, function, "tenants", database) // a directory
+	}
 	if kind == perigee.KindObjects {
 		return filepath.Join(k.dir, function, "objects", url.PathEscape(name)+".tar")
 	}
 	return filepath.Join(k.dir, function, name+".tar")
 }
 
-// keptOf returns the stores of a function that are kept. Buckets are not among them.
+// keptOf returns the stores of a function that are kept. Buckets are not among them, and tenants take their catalog's place.
 func keptOf(m *perigee.Manifest) []manifest.Store {
-	return slices.DeleteFunc(manifest.OwnStores(m), func(s manifest.Store) bool { return s.Kind == manifest.Bucket })
+	stores := slices.DeleteFunc(manifest.OwnStores(m), func(s manifest.Store) bool { return s.Kind == manifest.Bucket })
+	for i, s := range stores {
+		if s.Kind.Listed == perigee.KindSQL && m.SQL[s.Name].Many {
+			stores[i].Kind, stores[i].Stored = manifest.Objects, perigee.TenantNamespace(s.Stored)
+		}
+	}
+	return stores
 }
 
 // awaitsLoad reports whether load has a file to load for a function.
@@ -112,6 +121,9 @@ func (k *keptStores) loadStore(ctx context.Context, p *project.Project, s manife
 	function := p.Manifest.Name
 	switch s.Kind {
 	case manifest.Objects:
+		if _, hasTenants := perigee.TenantsOfNamespace(s.Stored); hasTenants {
+			return k.loadTenants(ctx, function, s.Name, f.Name())
+		}
 		return k.loadObjects(ctx, function, s.Name, f)
 	case manifest.Blob:
 		_, err := remote.ImportBlobs(ctx, k.client, function, s.Stored, f)
@@ -238,10 +250,11 @@ func isAtPrimary(k perigee.KeptStore) bool {
 	return k.Role == kv.KeptPrimary || k.Role == kv.KeptRemoved
 }
 
-// versionOf returns a text that changes with a store, in any of its cells.
+// versionOf returns a text that changes with a store, in any of its cells. Tenants also change with their catalog.
 func versionOf(s admin.State, store perigee.KeptStore) (version string) {
 	for _, k := range s.All() {
-		if k.Function == store.Function && k.ID == store.ID && isAtPrimary(k) {
+		isCatalog := k.Many && perigee.TenantNamespace(k.Bucket) == store.Bucket
+		if k.Function == store.Function && (k.ID == store.ID || isCatalog) && isAtPrimary(k) {
 			version += fmt.Sprintln(k.Cell, k.Bookmark, k.Keys, k.Bytes)
 		}
 	}
@@ -254,6 +267,9 @@ func (k *keptStores) saveFile(ctx context.Context, s admin.State, store perigee.
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
+	}
+	if database, ok := perigee.TenantsOfNamespace(store.Bucket); ok && store.Kind == perigee.KindObjects {
+		return k.saveTenants(ctx, store.Function, database, path)
 	}
 	if store.Kind == perigee.KindObjects {
 		ctx, hangUpAll := context.WithCancel(ctx)
@@ -270,9 +286,5 @@ func (k *keptStores) saveFile(ctx context.Context, s admin.State, store perigee.
 	if err != nil {
 		return err
 	}
-	defer contents.Close()
-	return osfile.WriteAtomicFunc(path, func(f *os.File) error {
-		_, err := io.Copy(f, contents)
-		return errors.Join(err, f.Sync())
-	})
+	return saveContents(path, contents)
 }
