@@ -177,8 +177,8 @@ func newSQLDrop(t *clusterTarget) *cobra.Command {
 	c := newDrop(t, perigee.KindSQL, "DATABASE")
 	c.Aliases = append([]string{"rm"}, commandAliases["rm"]...)
 	c.Short += ", or erase a tenant"
-	c.Long += "\n\nWith DATABASE/TENANT, drop erases that tenant's database and its history at any time. It waits until no node has\n" +
-		"the data, and says which backups still have it. If a node still has it, the exit status is 1."
+	c.Long += "\n\nWith DATABASE/TENANT, drop erases that tenant's database and its history at any time. It waits until no\n" +
+		"node has the data, and says which backups still have it. If a node still has it, the exit status is 1."
 	c.Example += "\n  perigee sql drop sites tenants/acme"
 
 	drop := c.RunE

@@ -30,8 +30,8 @@ func newSQLImport(t *clusterTarget) *cobra.Command {
 			"writes wait or fail while that transaction commits. On a terminal, import asks for confirmation.\n\n" +
 			undoHelp + "\n\n" +
 			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.\n\n" +
-			"A tenant that does not exist is created only with --jurisdiction. To change a tenant's jurisdiction, export it,\n" +
-			"drop it, and import it.",
+			"A tenant that does not exist is created only with --jurisdiction. To change a tenant's jurisdiction,\n" +
+			"export it, drop it, and import it.",
 		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -\n" +
 			"  perigee sql import sites tenants/acme acme.sqlite3 --jurisdiction eu",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
