@@ -80,9 +80,8 @@ type guideReader struct {
 }
 
 func newGuideReader(t *testing.T) *guideReader {
-	code, home := enginetest.CodeDir(t), t.TempDir()
 	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
-		Dir: t.TempDir(), CodeDir: code, Admit: []string{os.Args[0], "admit"}, Regions: []perigee.Region{"fra", "ams", "lhr"},
+		Dir: t.TempDir(), CodeDir: enginetest.CodeDir(t), Admit: []string{os.Args[0], "admit"}, Regions: []perigee.Region{"fra", "ams", "lhr"},
 		PlainHTTP: true, NoLatency: true, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
@@ -94,6 +93,20 @@ func newGuideReader(t *testing.T) *guideReader {
 			t.Error(err)
 		}
 	})
+
+	r := newLocalGuideReader(t)
+	r.cluster = cluster
+	token, err := cluster.Operator().CreateToken(t.Context(), admin.TokenSpec{Kind: record.TokenOperator})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.expect("perigee login "+token.SecretString(), "", r.env)
+	return r
+}
+
+// newLocalGuideReader returns a reader who has no cluster, and uses `perigee dev`.
+func newLocalGuideReader(t *testing.T) *guideReader {
+	code, home := enginetest.CodeDir(t), t.TempDir()
 	// `perigee dev` finds the compiled engine in the cache directory, which is below HOME on macOS.
 	for _, cache := range []string{filepath.Join(home, ".cache", "perigee"), filepath.Join(home, "Library", "Caches", "perigee")} {
 		if err := os.MkdirAll(cache, 0o700); err != nil {
@@ -104,13 +117,8 @@ func newGuideReader(t *testing.T) *guideReader {
 		}
 	}
 	// TestMain has put this program on the PATH as perigee.
-	r := &guideReader{t: t, cluster: cluster, dir: t.TempDir(), env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home}, stopDev: func() {}}
+	r := &guideReader{t: t, dir: t.TempDir(), env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home}, stopDev: func() {}}
 	t.Cleanup(func() { r.stopDev() })
-	token, err := cluster.Operator().CreateToken(t.Context(), admin.TokenSpec{Kind: record.TokenOperator})
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.expect("perigee login "+token.SecretString(), "", r.env)
 	return r
 }
 
@@ -133,7 +141,7 @@ func (r *guideReader) runBlock(block string) {
 		case isCd:
 			r.dir = filepath.Join(r.dir, dir)
 		case command == "perigee dev":
-			r.startDev(command + " --port 0")
+			r.startDev(command+" --port 0", r.changeLocalSecret)
 		case strings.HasSuffix(command, " --ci"):
 			r.credential = strings.TrimSpace(r.expect(command, comment, env))
 		case strings.HasPrefix(command, "perigee split "):
@@ -191,8 +199,14 @@ func (r *guideReader) expect(command, comment string, env []string) string {
 	}
 }
 
-// startDev starts `perigee dev`, which runs until the guide's next section.
-func (r *guideReader) startDev(command string) {
+// changeLocalSecret complements the guide, which changes only a variable, and in the other file.
+func (r *guideReader) changeLocalSecret() {
+	r.save(".dev.vars", "API_KEY=live_local\r\n")
+	r.expect("perigee --context dev invoke shop", "prints: (live mode)", r.env)
+}
+
+// startDev starts `perigee dev`, and returns its output so far. stopDev calls beforeStop, unless the test has failed.
+func (r *guideReader) startDev(command string, beforeStop func()) string {
 	var output log
 	c := exec.Command("sh", "-c", "exec "+command)
 	c.Dir, c.Env, c.Stdout, c.Stderr = r.dir, r.env, &output, &output
@@ -209,9 +223,8 @@ func (r *guideReader) startDev(command string) {
 				r.t.Errorf("%s: %v\n%s", command, err, output.String())
 			}
 		}()
-		if !r.t.Failed() { // the guide changes only a variable, so also change a secret, and in the other file
-			r.save(".dev.vars", "API_KEY=live_local\r\n")
-			r.expect("perigee --context dev invoke shop", "prints: (live mode)", r.env)
+		if !r.t.Failed() {
+			beforeStop()
 		}
 	}
 	for deadline := time.Now().Add(10 * time.Minute); !strings.Contains(output.String(), "try it:"); time.Sleep(100 * time.Millisecond) {
@@ -219,6 +232,7 @@ func (r *guideReader) startDev(command string) {
 			r.t.Fatalf("%s did not deploy the function", command)
 		}
 	}
+	return output.String()
 }
 
 // sendTraffic requests the cart from every gateway, as many different clients, until stop is called.
