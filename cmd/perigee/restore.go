@@ -72,7 +72,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 
 	f.StringVar(&r.function, "function", "", "restore only this `FUNCTION`, into the running cluster")
 	f.BoolVar(&r.dataOnly, "data-only", false, "with --function, keep the live revision")
-	f.StringVar(&r.store, "store", "", "with --function, restore only the database, bucket or blob store with this `NAME`")
+	f.StringVar(&r.store, "store", "", "with --function, restore only the database, bucket or blob store with this `NAME`, or a tenant such as tenants/acme")
 	f.StringVar(&r.item, "item", "", "with --store, restore only the blob or the value with this `KEY`")
 	f.StringVar(&r.undoPath, "undo-file", "", "save the replaced values or blobs in this new `FILE` (default: beside the contexts)")
 	f.BoolVar(&r.noUndo, "no-undo", false, "with --store, do not keep the replaced data; a database also loses its history")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,17 +43,33 @@ func (r *restoreCommand) restoreDatabase(cmd *cobra.Command, c restoreTarget, so
 	if err := rejectFlags(cmd, "is for a bucket or a blob store", "item", "undo-file"); err != nil {
 		return err
 	}
-	db := sqltool.Database{Client: c.Admin.Client, Function: r.function, Name: o.Name}
+	db := sqltool.Database{Client: c.Admin.Client, Function: r.function, Name: path.Join(o.Name, o.Tenant)}
 	c.Confirm = func(effect string) error {
 		c.show.ClearPending()
 		return confirmChange(cmd, &db, effect)
 	}
+	if o.Tenant != "" {
+		return r.restoreTenant(cmd, c, source, o, &db)
+	}
+
 	saved, result, err := c.RestoreDatabase(cmd.Context(), source, o, databaseWithProgress{&db, c.show})
 	c.show.ClearPending()
 	if err != nil {
 		return err
 	}
 	return r.target.printResult(cmd, result, "restored %s to %s\n%s", kv.Describe(saved), source.Moment(), replacementHint(db, result))
+}
+
+func (r *restoreCommand) restoreTenant(cmd *cobra.Command, c restoreTarget, source *restore.Source, o restore.StoreOptions, db *sqltool.Database) error {
+	result, err := c.RestoreTenant(cmd.Context(), source, o, func(jurisdiction string) (_ restore.TenantDatabase, err error) {
+		*db, err = r.target.databaseIn(cmd.Context(), c.Admin, *db, jurisdiction)
+		return databaseWithProgress{db, c.show}, err
+	})
+	c.show.ClearPending()
+	if err != nil {
+		return err
+	}
+	return r.target.printResult(cmd, result, "restored %s to %s\n%s", db, source.Moment(), replacementHint(*db, result))
 }
 
 type databaseWithProgress struct {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -21,6 +22,7 @@ type StoreOptions struct {
 	Live         *perigee.Manifest
 	Kind         string // see perigee.KeptStore
 	Name, Stored string // the declared and the stored name
+	Tenant       string // the name of one tenant, for a database with many = true
 	Item         string // the key of one value or blob; "" = all
 	UndoPath     string // a new file for the replaced values or blobs; "" = none
 }
@@ -28,27 +30,34 @@ type StoreOptions struct {
 // ErrAmbiguous means that several stores have a name.
 var ErrAmbiguous = errors.New("ambiguous")
 
-// SelectStore finds the store with a name such as main or sql.main.
+// SelectStore finds the store with a name such as main, sql.main or tenants/acme.
 func SelectStore(m *perigee.Manifest, selector string) (o StoreOptions, err error) {
-	table, name, qualified := strings.Cut(selector, ".")
+	declared, tenant, namesTenant := strings.Cut(selector, "/")
+	table, name, qualified := strings.Cut(declared, ".")
 	if !qualified {
 		name = table
 	}
 	var matches []string
 	for _, s := range manifest.Stores(m) {
-		if s.Name != name || s.Kind == manifest.Objects || (qualified && s.Kind.Table != table) {
+		if s.Name != name || s.Kind == manifest.Objects || (qualified && s.Kind.Table != table) || (namesTenant && s.Kind.Listed != perigee.KindSQL) {
 			continue
 		}
-		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored}
+		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored, Tenant: tenant}
 		if s.Owner != "" {
 			err = fmt.Errorf("%s belongs to %s: name that function with --function", name, s.Owner)
 		}
 	}
-	switch {
+	switch many := o.Kind == perigee.KindSQL && m.SQL[name].Many; {
 	case len(matches) == 0:
 		err = fmt.Errorf("%s declares no database, bucket or blob store %s: deploy it first, or leave out --store, which also restores queues and Durable Objects", m.Name, selector)
 	case len(matches) > 1:
 		err = fmt.Errorf("--store %s is %w: write %s", name, ErrAmbiguous, strings.Join(matches, " or "))
+	case many && !namesTenant: // its catalog alone would not match the databases
+		err = fmt.Errorf("%s has a database for each tenant: name one, as in --store %[1]s/acme, or leave out --store to restore the whole function", name)
+	case many:
+		err = perigee.CheckTenantName(tenant)
+	case namesTenant && err == nil:
+		err = fmt.Errorf("the database %s has no tenants: write --store %[1]s", name)
 	}
 	return o, err
 }
@@ -58,7 +67,7 @@ func (o StoreOptions) String() string {
 	if o.Item != "" {
 		return fmt.Sprintf("%q in %s of %s", o.Item, o.Name, o.Live.Name)
 	}
-	return o.Name + " of " + o.Live.Name
+	return path.Join(o.Name, o.Tenant) + " of " + o.Live.Name
 }
 
 func (c *Cluster) withStore(ctx context.Context, source *Source, o StoreOptions, use func(Store) error) error {
@@ -125,8 +134,8 @@ func (c *Cluster) RestoreItems(ctx context.Context, source *Source, o StoreOptio
 		}
 		c.Progress("restoring %s", o)
 		r, err = revert(ctx, saved, o, SpaceOf(present, o.Live, o.Kind, o.Stored), undo)
-		path, errClose := CloseUndoFile(undo)
-		r.UndoFile = path
+		undoPath, errClose := CloseUndoFile(undo)
+		r.UndoFile = undoPath
 		if err := errors.Join(err, errClose); err != nil {
 			return fmt.Errorf("restore %s (%d written, %d deleted): %w", o, r.Written, r.Deleted, err)
 		}
