@@ -24,11 +24,16 @@ import (
 // arrived, was replaced, or was changed by an operator or a migration. Nothing is stored, because each database records its migrations.
 
 const (
-	// The databases of a batch share their round trips. Each batch is followed by a pause that is as long as it took, up to
-	// maxBatchPause, so a busy node slows the work down.
-	batchDatabases = 8
-	batchBytes     = 4 << 20
-	maxBatchPause  = 10 * time.Second
+	// The databases of a batch share their round trips, so a cell with distant voters has larger batches. The largest leaves a
+	// quarter of the function's connections to its requests.
+	minBatchDatabases    = 8
+	maxBatchDatabases    = warmConnections * 3 / 4
+	roundTripPerDatabase = 3 * time.Millisecond
+	batchBytes           = 4 << 20
+
+	// Each batch is followed by a pause that is as long as it took beyond its round trips, so a busy node slows the work down.
+	batchRoundTrips = 4 // to confirm the reads and to commit, each after the round that is under way
+	maxBatchPause   = 10 * time.Second
 
 	// The pause before failures are tried again doubles each time, because only some causes pass by themselves.
 	firstRetryPause = 10 * time.Second
@@ -43,7 +48,8 @@ type backfill struct {
 
 	mu         sync.Mutex // guards the fields below
 	live       *perigee.Revision
-	rollingOut bool // the rollout may fail, so databases are only checked
+	roundTrip  time.Duration // to a majority of the voters, when the revision was prepared
+	rollingOut bool          // the rollout may fail, so databases are only checked
 	running    bool
 	jobs       int // makes the names of jobs unique, because a job may start before its predecessor has returned
 
@@ -195,8 +201,9 @@ func (b *backfill) run(ctx context.Context) {
 
 		b.mu.Lock()
 		b.obstacle = err
+		worked := max(0, time.Since(began)-batchRoundTrips*b.roundTrip)
 		b.mu.Unlock()
-		if !backoff.Sleep(ctx, min(time.Since(began), maxBatchPause)) {
+		if !backoff.Sleep(ctx, min(worked, maxBatchPause)) {
 			return
 		}
 	}
@@ -264,6 +271,7 @@ func (b *backfill) prepare(ctx context.Context, rev *perigee.Revision) error {
 	}
 
 	// A new leader may not have applied all commits yet.
+	began := time.Now()
 	if err := b.group.Barrier(ctx); err != nil {
 		return err
 	}
@@ -271,6 +279,7 @@ func (b *backfill) prepare(ctx context.Context, rev *perigee.Revision) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tenants, b.retryPause = tenants, 0
+	b.roundTrip = time.Since(began)
 	if b.listed == names { // a migration that has failed may have been corrected
 		b.retryLocked()
 		return nil
@@ -296,8 +305,9 @@ func (b *backfill) take(list *[]objectdb.ID) (batch []tenant.Place, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	key, size := group.KeyOf(b.group), int64(0)
+	limit := min(max(int(b.roundTrip/roundTripPerDatabase), minBatchDatabases), maxBatchDatabases)
 	err := b.group.View(func(tx *store.Tx) error {
-		for len(*list) > 0 && len(batch) < batchDatabases && size < batchBytes {
+		for len(*list) > 0 && len(batch) < limit && size < batchBytes {
 			p := tenant.Place{Cell: key, Ref: objectdb.Ref{Function: key.Function, Namespace: b.namespace, ID: (*list)[0]}}
 			*list = (*list)[1:]
 

@@ -173,3 +173,29 @@ func TestOperatorsStatementsStayWithinJurisdiction(t *testing.T) {
 		}
 	})
 }
+
+// The clock is simulated, so the time is only that of round trips and pauses.
+func TestMigrationsShareTheRoundTripsToDistantVoters(t *testing.T) {
+	// 10,000 databases may take five minutes, of which computing and its pauses need a third.
+	const tenants, timeForEach = 4 * maxBatchDatabases, 5 * time.Minute / 10_000 * 2 / 3
+	withTenants(t, []perigee.NodeID{"iad-1", "fra-1", "lon-1"}, func(w *tenantWorld) {
+		w.deploy(firstSQL)
+		m := sites
+		m.SQL = map[string]perigee.Database{"tenants": {Many: true}}
+		a := w.app("iad-1")
+		a.transport = w.node("iad-1").Transport(&perigee.Revision{ID: perigee.RevisionID(firstSQL), Manifest: m})
+		for i := range tenants {
+			a.catalog("PUT", fmt.Sprint("/t", i), "201")
+		}
+
+		w.deploy(firstSQL, addColumn)
+		began := time.Now()
+		for c := (sqlapi.CellMigrations{}); c.Databases-c.Unchecked-c.Behind < tenants && time.Since(began) < time.Minute; {
+			c = w.progress("iad-1", group.Main(sites.Name))
+		}
+		if took := time.Since(began); took > tenants*timeForEach {
+			t.Errorf("%d migrations took %v", tenants, took)
+		}
+		w.expectColumns("iad-1", "t0", 2)
+	})
+}

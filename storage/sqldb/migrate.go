@@ -130,6 +130,7 @@ type migrator struct {
 
 	needsEmptyDatabase bool
 	creates            bool // the table is created even if no migration is pending, so that the database has a page
+	isBehind           bool // migrations are known to be pending
 	rollsBack          bool // the migrations are only tried, in a catalog
 
 	schema uint64          // the pagedb.File.Schema that the latest query has seen
@@ -144,7 +145,7 @@ func (s *Service) newMigrator(ctx context.Context, function, database, table str
 }
 
 func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
-	if !m.creates && !m.rollsBack {
+	if !m.creates && !m.rollsBack && !m.isBehind {
 		if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
 			return report, err
 		}

@@ -106,6 +106,7 @@ func (t *Tenants) migrate(ctx context.Context, target tenant.Target, creates boo
 	open := func() *migrator {
 		m = t.newMigrator(ctx, target)
 		m.creates = creates
+		m.isBehind = ctx.Value(backfillContext{}) != nil // a backfill has checked it
 		return m
 	}
 	for range maxMigrationAttempts {
