@@ -154,6 +154,15 @@ bin/realtime/chat/node_modules/openai:
 realtime-part-simulated:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakObjects,./storage/replica)
 
+TENANT_PARTS = $(or $(subst $(comma), ,$(ONLY)),cpu trips idle kills)
+
+.PHONY: bench-tenants
+bench-tenants: bin/perigee ## one SQL database for each tenant: its cost, distance, migration, durability and erasure (Linux, root); ONLY=part,part selects parts
+	@$(MAKE) -s -k -j1 $(addprefix tenants-part-,$(TENANT_PARTS))
+
+tenants-part-%:
+	$(call benchmark,realtime) tenant-$*
+
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
 	npm install --prefix bench --no-save --no-audit --no-fund $(CACHETESTS)

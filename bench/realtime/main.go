@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command realtime measures Durable Objects and their WebSockets beside workerd, Workflows and chat streams; see bench/realtime/README.md.
+// Command realtime measures Durable Objects and their WebSockets beside workerd, Workflows, chat streams and the databases of
+// tenants; see bench/realtime/README.md.
 //
 // Its argument names the part to run. SCALE multiplies the number of kills, sockets, objects and rounds, so SCALE=0.1
 // gives a quick run. SEED repeats a run. HOST_IP is the loopback address for all servers.
@@ -50,7 +51,8 @@ func run(ctx context.Context) (err error) {
 		"sync": b.measureSync, "local": b.measureLocal, "lone": b.measureLone, "follow": b.measureFollow, "spread": b.measureSpread,
 		"tokens": b.measureTokens, "workflow-steps": b.measureWorkflowSteps, "workflow-history": b.measureWorkflowHistory,
 		"workflow-deploy": b.measureWorkflowDeploy, "workflow-kills": b.measureWorkflowKills, "workflow-idle": b.measureWorkflowIdle,
-		"workflow-unused": b.measureWorkflowUnused,
+		"workflow-unused": b.measureWorkflowUnused, "tenant-cpu": b.measureTenantCPU, "tenant-trips": b.measureTenantTrips,
+		"tenant-kills": b.measureTenantKills, "tenant-idle": b.measureIdleTenants,
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: realtime %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))

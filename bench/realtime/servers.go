@@ -76,20 +76,12 @@ func sharedCodeDir() (string, error) {
 	return code, os.MkdirAll(code, 0o700)
 }
 
-// withCluster deploys the program to a new cluster in dir, which also receives its log.
-func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func(*survive.Cluster) error) error {
-	app, errApp := filepath.Abs(appDir)
-	code, errCode := sharedCodeDir()
+// withEmptyCluster starts a new cluster in dir, which also receives its log.
+func (b *bench) withEmptyCluster(ctx context.Context, dir string, nodes int, use func(*survive.Cluster) error) error {
+	code, err := sharedCodeDir()
 	code = cmp.Or(b.codeDir, code)
-	if err := errors.Join(errApp, errCode, os.MkdirAll(dir, 0o700), os.MkdirAll(code, 0o700)); err != nil {
+	if err := errors.Join(err, os.MkdirAll(dir, 0o700), os.MkdirAll(code, 0o700)); err != nil {
 		return err
-	}
-	if nodes > 1 { // the parts with several nodes expect the objects at the primary
-		app = filepath.Join(dir, "app")
-		err := errors.Join(os.CopyFS(app, os.DirFS(appDir)), os.WriteFile(filepath.Join(app, "perigee.toml"), []byte(`object_placement = "primary"`), 0o644))
-		if err != nil {
-			return err
-		}
 	}
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
@@ -108,15 +100,33 @@ func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func
 		return err
 	}
 	defer c.Kill()
-	if err := serve.Run(c.Command(ctx, "deploy", app, "--timeout", "10m")); err != nil {
+	return use(c)
+}
+
+// withCluster is withEmptyCluster for a cluster that runs the program in appDir.
+func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func(*survive.Cluster) error) error {
+	app, err := filepath.Abs(appDir)
+	if err != nil {
 		return err
 	}
-	for i := range nodes {
-		if _, err := gateway(c, i).awaitCall(ctx, "first", "write"); err != nil {
+	if nodes > 1 { // the parts with several nodes expect the objects at the primary
+		app = filepath.Join(dir, "app")
+		err := errors.Join(os.CopyFS(app, os.DirFS(appDir)), os.WriteFile(filepath.Join(app, "perigee.toml"), []byte(`object_placement = "primary"`), 0o644))
+		if err != nil {
 			return err
 		}
 	}
-	return use(c)
+	return b.withEmptyCluster(ctx, dir, nodes, func(c *survive.Cluster) error {
+		if err := serve.Run(c.Command(ctx, "deploy", app, "--timeout", "10m")); err != nil {
+			return err
+		}
+		for i := range nodes {
+			if _, err := gateway(c, i).awaitCall(ctx, "first", "write"); err != nil {
+				return err
+			}
+		}
+		return use(c)
+	})
 }
 
 // workerdConfig stores the objects on disk, with a sync before each response that follows a write.
