@@ -13,6 +13,9 @@
 // send five requests a second in all, over HTTPS. They find the gateways through Unbound and the cluster's GeoDNS, trust
 // only the certificates of Pebble, and repeat only the requests that a browser would.
 //
+// The users of each region also write to a tenant's database of their own, and all to one with the jurisdiction "eu". That
+// one is deleted before a node in the EU leaves for good, and created again afterwards. Its requests may fail during an event.
+//
 // # Events
 //
 // A seed chooses the first number of nodes and ten events. The cluster grows if an event needs more nodes. Each seed
@@ -42,6 +45,7 @@
 //   - half_finished_requests: Payments in planned events that were charged but not recorded.
 //   - lost_writes, doubled_writes: A restore may lose the writes after its time, and a promotion those of the last two
 //     seconds. Triggers and steps may run twice.
+//   - files_outside_jurisdiction: Files with rows of the tenant in the EU, on the disks of the other nodes.
 //   - replaced_revision_answers: Responses from a replaced revision or with a replaced secret, from two seconds after
 //     the rollout.
 //   - unreported_failures: Series of failures that last 30 seconds while the status is healthy.

@@ -127,6 +127,7 @@ func (r *run) loseRegion() {
 
 // lose destroys machines. The advice of the status must bring the product back before they are replaced.
 func (r *run) lose(machines ...*machine) {
+	r.closeEUTenant(machines...)
 	r.fleet.lostAt = time.Now()
 	r.fleet.cutPower(machines...)
 	r.fleet.setMembers(r.fleet.except(machines...))

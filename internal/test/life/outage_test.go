@@ -70,7 +70,7 @@ func (r *run) checkOutage(m *machine, fault func(*machine)) {
 		r.sleep(outageMargin)
 	})
 	r.awaitService() // a WebSocket's end shows in its next message
-	requests := r.awaitResponses(began, time.Now())
+	requests := r.awaitResponses(r.journal, began, time.Now())
 
 	failed := filter(requests, func(q request) bool { return q.err != nil })
 	if !maps.Equal(before, r.primaryNumbers()) {

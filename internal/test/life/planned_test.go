@@ -25,6 +25,7 @@ func (r *run) grow() {
 // removeOne removes a running node. Its users keep the connections that they have.
 func (r *run) removeOne() {
 	m := r.victim()
+	r.closeEUTenant(m)
 	r.fleet.setMembers(r.fleet.except(m))
 	r.must(r.operate("node rm " + string(m.ID)))
 	r.fleet.awaitExit(m)

@@ -39,7 +39,8 @@ type product struct {
 	versions   int
 	live       map[string]string // the versions of club, box and secret
 
-	hasWorkflows bool // false if the test runs a release that has none
+	// These are false if the test runs a release without the feature.
+	hasWorkflows, hasTenants bool
 }
 
 func newProduct(r *run) *product {
@@ -94,6 +95,8 @@ func (p *product) install() {
 	p.r.perigee("deploy", "../prices", "--timeout", commandTime.String()) // this may compile the engine
 	p.moveToV8("prices")
 	p.hasWorkflows = strings.Contains(p.r.perigee("--help"), "Workflows")
+	sqlHelp, _ := p.r.tryOn(p.r.fleet.console(), "sql", "--help") // early releases lack the command
+	p.hasTenants = strings.Contains(sqlHelp, "tenant")
 	p.writeManifest(club)
 	p.finishRollout(secret, p.setSecret("--dir", "../club"))
 	p.release(club)
@@ -128,6 +131,9 @@ func (p *product) writeManifest(function string) (version string) {
 	text := fmt.Sprintf("env.VERSION = %q\n", version)
 	if function == club {
 		text += fmt.Sprintf("env.PAYMENT_API = %q\noutbound = [%[1]q]\nsecrets = ['SECRET']\n", p.paymentAPI)
+		if p.hasTenants {
+			text += "sql.branches = { binding = 'BRANCHES', migrations = 'migrations', many = true }\n"
+		}
 		if !p.hasWorkflows {
 			text += "wrangler.ignore = ['SIGNUPS']\n"
 		}

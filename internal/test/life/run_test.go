@@ -44,6 +44,7 @@ type run struct {
 	product  *product
 	journal  *journal
 	users    []*user
+	euTenant *euTenant // nil while there is none
 	tasks    sync.WaitGroup
 
 	event      string                     // the name of the current event
@@ -102,6 +103,10 @@ func (r *run) begin(nodes int) {
 	for i, visitor := range r.internet.Visitors {
 		u := newUser(visitor, r.journal)
 		r.users = append(r.users, u)
+		r.await("a new tenant", func() error {
+			_, err := u.fetch(r.ctx, club, inRegion("/new-branch/branch-REGION", u.Region), "new")
+			return err
+		})
 		r.tasks.Go(func() { u.browse(r.ctx, r.ctx, requestInterval, actions, i*len(actions)/len(userRegions)) })
 	}
 	r.tasks.Go(r.monitor)
@@ -132,6 +137,7 @@ func (r *run) perform(e event) {
 
 // observe checks the targets that apply to all events, and returns the requests that began during this one.
 func (r *run) observe(e event) []request {
+	r.openEUTenant()
 	var before latencies
 	if e.recovery != nil && !testing.Short() {
 		r.await("a steady latency", func() (err error) {
@@ -149,18 +155,18 @@ func (r *run) observe(e event) []request {
 
 	from, until := r.judged, time.Now()
 	r.judged = until
-	requests := r.awaitResponses(from, until)
+	requests := r.awaitResponses(r.journal, from, until)
 	r.logf("%d of %d requests failed", len(failures(requests)), len(requests))
 	r.check("replaced_revision_answers", len(requests), describe(filter(requests, func(q request) bool { return q.outdated })))
 	r.check("unreported_failures", 1, unreportedFailures(requests, r.journal.alarmTimes()))
-	r.checkWrites(requests)
+	r.checkWrites(slices.Concat(requests, r.checkEUTenant()))
 	return requests
 }
 
 // awaitResponses returns the requests that began in a period, once they have ended.
-func (r *run) awaitResponses(from, until time.Time) (requests []request) {
+func (r *run) awaitResponses(j *journal, from, until time.Time) (requests []request) {
 	r.await("the last responses", func() error {
-		requests = filter(r.journal.since(from), func(q request) bool { return q.began.Before(until) })
+		requests = filter(j.since(from), func(q request) bool { return q.began.Before(until) })
 		return errorIf(slices.ContainsFunc(requests, request.pending), "a request is running")
 	})
 	return requests

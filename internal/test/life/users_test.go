@@ -53,6 +53,7 @@ var (
 		write("notes", "mails"),
 		write("photos"),
 		write("members"),
+		write("branches/branch-REGION"),
 		pay,
 		callRoom,
 		{name: "chat", stores: []string{"rooms/chat-REGION"}, send: func(ctx context.Context, u *user, id string) (response, error) {

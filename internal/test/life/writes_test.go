@@ -25,13 +25,17 @@ func (r *run) checkWrites(requests []request) {
 	}
 	var lost, doubled []string
 	for store, writes := range r.ledger {
-		copies := r.stored(club, store)
+		function := club
+		if store == teamStore {
+			function = teams
+		}
+		copies := r.stored(function, store)
 		isLost := func(q request) bool { return q.err == nil && copies[q.id] == 0 && !r.journal.mayBeLost(q) }
 		isDoubled := func(q request) bool { return copies[q.id] > 1 }
 		mayBeLate := store == "mails" || store == "members" // the queue and the Workflow write these
 		for began := time.Now(); mayBeLate && slices.ContainsFunc(writes, isLost) && time.Since(began) < patience; {
 			r.sleep(time.Second)
-			copies = r.stored(club, store)
+			copies = r.stored(function, store)
 		}
 		for _, q := range filter(writes, isLost) {
 			lost = append(lost, fmt.Sprintf("%s lacks %s", store, q))

@@ -14,6 +14,8 @@ interface Env {
   ROOMS: DurableObjectNamespace<Room>;
   /** It is missing on a release without Workflows. */
   SIGNUPS?: Workflow<string>;
+  /** One database for each branch of the club. It is missing on a release without tenants. */
+  BRANCHES?: Perigee.Databases;
 }
 
 type Row = { id: string };
@@ -46,6 +48,8 @@ export class Room extends DurableObject<Env> {
 
 const insert = (env: Env, table: string, id: string) => env.DB.prepare(`INSERT INTO ${table} VALUES (?)`).bind(id);
 
+const branch = (env: Env, name: string) => env.BRANCHES?.get(name) ?? env.DB;
+
 // An instance lasts a few seconds, so that every event meets some that are unfinished.
 export class Signup extends WorkflowEntrypoint<Env> {
   async run({ payload }: WorkflowEvent<string>, step: WorkflowStep): Promise<void> {
@@ -66,6 +70,8 @@ async function stored(env: Env, store: string, room: string, cursor?: string): P
   switch (store) {
     case 'rooms':
       return env.ROOMS.getByName(room).list();
+    case 'branches':
+      return (await branch(env, room).prepare('SELECT id FROM orders').all<Row>()).results.map((row) => row.id);
     case 'sessions': {
       const page = await env.SESSIONS.list({ cursor });
       return page.keys.map((key) => key.name).concat(page.list_complete ? [] : await stored(env, store, room, page.cursor));
@@ -144,6 +150,12 @@ async function handle(request: Request, env: Env): Promise<Response> {
       break;
     case 'POST /members':
       await (env.SIGNUPS ? env.SIGNUPS.create({ params: id }) : insert(env, 'members', id).run());
+      break;
+    case 'POST /new-branch':
+      await env.BRANCHES?.create(name);
+      break;
+    case 'POST /branches':
+      await branch(env, name).prepare('INSERT INTO orders VALUES (?)').bind(id).run();
       break;
     case 'POST /rooms':
       versions.push(await env.ROOMS.getByName(name).add(id));
