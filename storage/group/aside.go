@@ -201,5 +201,24 @@ func (s *Service) isRedundant(v *perigee.View, stored replica.Stored) bool {
 	}
 	origin, note := g.Status().Origin, stored.Note()
 	wasRenumbered := origin.Complete && note.Group == origin.Group && !note.HasOwnWrites(origin)
-	return wasRenumbered || note.IsContainedIn(origin)
+	return wasRenumbered || (note.IsContainedIn(origin) && !listsLostCell(v, stored))
+}
+
+// listsLostCell reports whether a copy of cell 0 may have a cell that the promoted replica never heard of. That cell is set aside
+// too, and only reinstating this copy brings it back.
+func listsLostCell(v *perigee.View, stored replica.Stored) bool {
+	key := KeyNamed(stored.Name)
+	if key.Cell != 0 || stored.Note().Era == 0 {
+		return false
+	}
+
+	db := store.Open(stored.Dir)
+	defer db.Close()
+	var cells []perigee.Cell
+	err := db.View(func(tx *store.Tx) error { cells = tx.Settings().Cells.Ready(); return nil })
+
+	return err != nil || slices.ContainsFunc(cells, func(c perigee.Cell) bool {
+		present, ok := registryOf(v, key.Function).Find(c.Number)
+		return !ok || present.Group != c.Group // its number may have been taken again
+	})
 }

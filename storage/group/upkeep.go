@@ -83,6 +83,7 @@ func (s *Service) maintainStateDirectory(ctx context.Context, st *Storage) {
 		}
 		if s.isExpiredDamagedCopy(v, stored) || s.isRedundant(v, stored) ||
 			isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) || isDeletedPredecessor(v, stored) {
+			s.log.Info("deleting a copy of the state that is no longer needed", "function", stored.Name, "copy", AsideID(stored))
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		}
 	}

@@ -182,3 +182,25 @@ func TestCellsOutlastStateThatALoneNodeHasFounded(t *testing.T) {
 		w.count("fra-1", key, 2)
 	})
 }
+
+func TestCopyOfCell0StaysIfItListsACellThatThePromotionHasLost(t *testing.T) {
+	inWorld(t, nodes{"lon-1", "lon-2", "lon-3", "waw-1"}, func(t *testing.T, w *world) {
+		w.awaitApplied(cell0, "lon-1", "lon-3")
+		w.kill("lon-3")
+		w.frozen.Store(perigee.NodeID("lon-3"), w.View())
+		key := w.ensure("waw-1", objectid.EU)
+		w.count("waw-1", key, 1)
+		w.kill("lon-1", "lon-2")
+		w.start("lon-3")
+		w.must(w.node("lon-3").Promote(t.Context(), cell0, true))
+		w.frozen.Clear()
+		w.awaitAside(key, 1)
+
+		w.start("lon-1")
+		w.awaitApplied(cell0, "lon-3", "lon-1")
+		w.count("lon-3", cell0, 1)
+		w.awaitApplied(cell0, "lon-3", "lon-1")
+		w.must(w.node("lon-1").Reinstate(t.Context(), cell0, w.awaitAside(cell0, 1)["lon-1"]))
+		w.count("waw-1", key, 2)
+	})
+}
