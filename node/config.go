@@ -104,6 +104,8 @@ type Config struct {
 	Disposable bool
 	// Simulated leaves the advice about machines out of the status, without the other effects of Disposable.
 	Simulated bool
+	// MaxPause is how long a debugger may stop a function inside an SQL transaction. Zero keeps the usual time limits.
+	MaxPause time.Duration
 	// Faultless, if set, reports whether a simulated cluster is known to have no failed node or link. While it is, an idle
 	// node saves most of the packets that look for failures. It is called concurrently, several times per second.
 	Faultless func() bool

@@ -44,6 +44,7 @@ func (n *Node) initSQL() {
 			ShareCPU:  n.runtime.ShareCPU,
 			ChargeCPU: n.runtime.ChargeCPU,
 		},
+		MaxPause:   n.cfg.MaxPause,
 		Objects:    n.objectStore,
 		Locality:   n.objects.Locality(),
 		Migrations: n.loadMigrations,

@@ -58,6 +58,7 @@ type Config struct {
 	TraceEndpoint  string
 	TrustedProxies []netip.Prefix
 	Containers     worker.ContainerConfig
+	MaxPause       time.Duration
 
 	GeoDatabases   []string
 	NearerGateway  string
@@ -278,6 +279,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		Logger:         f.cfg.Logger,
 		UnloadDelay:    f.cfg.UnloadDelay,
 		Containers:     f.cfg.Containers,
+		MaxPause:       f.cfg.MaxPause,
 		MaxResponse:    math.MaxInt64,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed

@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 // simulate runs a test in fake time, with the primary fra and the standby ams.
@@ -40,6 +41,19 @@ func TestTransactionOutlastsShortOutageWhileAnotherWriterWaits(t *testing.T) {
 		<-written
 		r.expect("SELECT n FROM t", "[[1],[2],[3]]")
 	})
+}
+
+func TestTransactionOutlastsPauseOnlyUnderDebugger(t *testing.T) {
+	for maxPause, want := range map[time.Duration]string{0: sqlapi.TransactionLost, time.Hour: "[]"} {
+		simulate(t, func(w *world) {
+			w.nodes["fra"].cfg.MaxPause = maxPause
+			r := w.request("fra")
+			r.expect("BEGIN; INSERT INTO t VALUES (1)", "[]")
+			w.request("fra").run("INSERT INTO t VALUES (2)") // a waiting writer usually ends an idle transaction
+			time.Sleep(3 * guestTimeout)
+			r.expect("COMMIT", want)
+		})
+	}
 }
 
 func TestFailingWritesAreReportedButViolatedConstraintsAreNot(t *testing.T) {

@@ -181,7 +181,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 
 	// The commit stores this ID, so that at most one attempt of the call commits, even across a failover.
 	ses.file.SetReceipt(c.Receipt)
-	options := fileOptions(c)
+	options := s.fileOptions(c)
 	options.Term = term
 	if c.Tenant != nil {
 		options.Epoch, options.Schema = ses.file.Epoch(), c.Schema
@@ -201,7 +201,7 @@ func (s *session) isResumedBy(c *call, g *replica.Group) bool {
 }
 
 func (s *Service) openSession(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (_ *session, err error) {
-	options := fileOptions(c)
+	options := s.fileOptions(c)
 	if c.Tenant != nil && c.Write { // the file checks the ownership for a read, which therefore goes on during a move
 		if options.Epoch, err = s.tenants.Admit(ctx, g, c.Tenant); err != nil {
 			return nil, err
@@ -392,7 +392,7 @@ func errUnknownOutcome(cause error) *sqlapi.Error {
 	return sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.UnknownOutcome, "%v; the write %s", cause, note)
 }
 
-func fileOptions(c *call) pagedb.Options {
+func (s *Service) fileOptions(c *call) pagedb.Options {
 	if c.Admin {
 		return pagedb.Options{
 			MaxSize:     c.MaxSize,
@@ -402,7 +402,12 @@ func fileOptions(c *call) pagedb.Options {
 			Timeout:     -1,
 		}
 	}
-	return pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout, MaxLockWait: patientLockWait}
+	return pagedb.Options{
+		MaxSize:     c.MaxSize,
+		Timeout:     cmp.Or(s.cfg.MaxPause, guestTimeout),
+		IdleTimeout: s.cfg.MaxPause,
+		MaxLockWait: patientLockWait,
+	}
 }
 
 func (c *callHead) timeLimit() time.Duration {
@@ -449,7 +454,7 @@ func (s *Service) replyOf(head replyHead, out *sqlrun.Outcome, bookmark string, 
 // hold keeps a session for the caller's next call. The timer only covers a caller that has vanished: the file ends an idle
 // transaction much sooner if another writer waits.
 func (s *Service) hold(c *call, ses *session) {
-	timeout, token := guestTimeout, c.Token
+	timeout, token := cmp.Or(s.cfg.MaxPause, guestTimeout), c.Token
 	if c.Admin {
 		timeout = adminHoldTimeout
 	}
@@ -487,7 +492,7 @@ func (s *Service) serveReplica(db group.Copy, gc *group.Call) (*http.Response, e
 			return nil, errAskPrimary
 		}
 	}
-	file := pagedb.OpenCopy(db, key.Database, fileOptions(c))
+	file := pagedb.OpenCopy(db, key.Database, s.fileOptions(c))
 	ses := s.pool.NewSession(key, file)
 	defer ses.Close()
 	out := runWithTimeout(gc.Request.Context(), ses, c)

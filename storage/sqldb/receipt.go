@@ -62,7 +62,7 @@ func (s *Service) errReceiptExpired() *sqlapi.Error {
 
 // findCommit answers a repeated COMMIT whose session no longer exists.
 func (s *Service) findCommit(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
-	file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
+	file := s.cfg.Files.Open(g, key.Database, s.fileOptions(c))
 	file.SetReceipt(c.Receipt)
 	err := file.Begin(ctx, true)
 	file.End()

@@ -49,6 +49,9 @@ type Config struct {
 	Files  *pagedb.Set
 	Pool   sqlrun.Config
 
+	// MaxPause replaces the time limits of a guest's transaction, so that a debugger can stop inside one. Zero keeps them.
+	MaxPause time.Duration
+
 	// Only the databases of tenants need these.
 	Objects  *objectdb.Service
 	Locality *locality.Service

@@ -180,7 +180,7 @@ func (c *Conn) verify(reading pagedb.Reading, at *tenant.Address) error {
 
 // verify answers a call with Verify.
 func (s *Service) verify(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
-	err := s.cfg.Files.Open(g, key.Database, fileOptions(c)).ConfirmReading(ctx, *c.Verify)
+	err := s.cfg.Files.Open(g, key.Database, s.fileOptions(c)).ConfirmReading(ctx, *c.Verify)
 	if err != nil && !errors.Is(err, pagedb.ErrReadingLost) {
 		return nil, err
 	}

@@ -133,8 +133,10 @@ func (d *session) run(ctx context.Context) (err error) {
 	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(first), "node"), strings.Join(first, ", "))
 	containers := &lazySandbox{socket: filepath.Join(tmp, "sandbox"), logger: logger, stderr: d.Stderr}
 	defer containers.close()
+	var maxPause time.Duration
 	if d.inspector != nil {
 		containers.workerd = d.inspector.workerd
+		maxPause = debuggingTimeout
 	}
 	d.cluster, err = devcluster.Start(ctx, devcluster.Config{
 		Dir:           tmp,
@@ -148,6 +150,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		SaveIdleCPU:   !d.Tour,
 		OutboundAllow: d.OutboundAllow,
 		Containers:    containers.config(),
+		MaxPause:      maxPause,
 		Logger:        logger,
 	})
 	if ctx.Err() != nil && err != nil {
