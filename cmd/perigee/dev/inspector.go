@@ -45,7 +45,7 @@ type inspector struct {
 // inspectorTarget is the live revision of a function.
 type inspectorTarget struct {
 	revision perigee.RevisionID
-	isLive   context.Context // is canceled when another revision replaces it
+	isLive   context.Context // is canceled when another revision or debugger takes over
 	retire   context.CancelFunc
 }
 
@@ -120,6 +120,18 @@ func (in *inspector) setRevision(function string, revision perigee.RevisionID) {
 	in.targets[function] = inspectorTarget{revision, isLive, retire}
 }
 
+// takeOver disconnects a function's debugger. workerd accepts only one, and while it is paused, leaves the next one waiting.
+func (in *inspector) takeOver(function string) inspectorTarget {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+
+	target := in.targets[function]
+	target.retire()
+	target.isLive, target.retire = context.WithCancel(context.Background())
+	in.targets[function] = target
+	return target
+}
+
 // serve returns when the listener is closed.
 func (in *inspector) serve(ctx context.Context, node *devcluster.Member) {
 	in.node = node
@@ -144,10 +156,10 @@ func (in *inspector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	in.mu.Unlock()
 
 	name := strings.Trim(r.URL.Path, "/")
-	target, isFunction := targets[name]
+	_, isFunction := targets[name]
 	switch {
 	case isFunction && r.Header.Get("Upgrade") != "":
-		in.attach(w, r, target)
+		in.attach(w, r, in.takeOver(name))
 	case name == "json", name == "json/list":
 		writeJSON(w, in.describe(slices.Sorted(maps.Keys(targets))))
 	case name == "json/version":

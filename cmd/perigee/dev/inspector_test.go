@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,6 +74,28 @@ func TestDebuggerStopsInTypeScriptAndReadsVariable(t *testing.T) {
 		case <-d.ctx.Done():
 			t.Error("the request is still paused")
 		}
+	})
+}
+
+func TestNewDebuggerReplacesOneThatHasPaused(t *testing.T) {
+	t.Setenv(workerd.PathVariable, need.Tool(t, "workerd"))
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "app.js"), "export default { fetch() { debugger; return new Response('resumed') } };")
+	write(t, filepath.Join(dir, "perigee.toml"), "name = 'app'\nsource = 'app.js'")
+
+	withSession(t, Config{Regions: []string{"fra"}, InspectorPort: "0", Projects: []Project{{Dir: dir}}}, func(functions []FunctionInfo) {
+		first := attachDebugger(t, functions[0].Inspector)
+		first.send("Debugger.enable", nil)
+		first.receive("", new(any))
+
+		var request sync.WaitGroup
+		request.Go(func() { expectBody(t, functions[0].URL, "localhost", "resumed") })
+		first.receive("Debugger.paused", new(any))
+
+		second := attachDebugger(t, functions[0].Inspector)
+		request.Wait()
+		second.send("Debugger.enable", nil)
+		second.receive("", new(any))
 	})
 }
 
