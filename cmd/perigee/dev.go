@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -131,6 +132,11 @@ func checkDevFlags(d *dev.Config, listen string) (err error) {
 	}
 	if d.InspectorPort != "" && (d.Tour || len(d.Regions) > 1) {
 		return usageErrorf("--inspect needs a single node: leave out --tour and --regions")
+	}
+	for _, p := range d.Projects {
+		if _, err := strconv.Atoi(p.Dir); err == nil && d.InspectorPort != "" && !exists(p.Dir) {
+			return usageErrorf("the port needs an equals sign: --inspect=%s", p.Dir)
+		}
 	}
 	if d.ExitAfterTour && !d.Tour {
 		return usageErrorf("--once requires --tour")

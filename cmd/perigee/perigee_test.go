@@ -97,6 +97,7 @@ func TestExitStatusIs0OnSuccess1OnFailure2OnUsageError(t *testing.T) {
 		{"dev -- .", 1, "no perigee.toml in ."},
 		{"dev --tour", 2, "directory is missing"},
 		{"dev --once", 2, "--once requires --tour"},
+		{"dev --inspect 9230", 2, "--inspect=9230"},
 		{"dev --regions=", 2, "--regions is empty"},
 		{"dev a b", 1, "no perigee.toml in a"},
 

@@ -177,6 +177,10 @@ func flagRows(c *cobra.Command) (rows []flagRow) {
 		}
 		value, usage := pflag.UnquoteUsage(f)
 		name := strings.TrimSpace("--" + f.Name + " " + value)
+		if value != "" && f.NoOptDefVal != "" { // after a space, the value would be an argument
+			name = "--" + f.Name + "[=" + value + "]"
+			usage += " (default `" + f.NoOptDefVal + "`)"
+		}
 		if f.Shorthand != "" {
 			name = "-" + f.Shorthand + ", " + name
 		}
