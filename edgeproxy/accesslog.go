@@ -26,8 +26,8 @@ type accessLog struct {
 }
 
 // accessLogEntry describes one request. To keep secrets out of the log, it omits query strings and all headers except
-// User-Agent and Referer. If a residency rule excludes this node, it also omits those headers, the path and the client
-// address.
+// User-Agent and Referer. If a residency rule or a jurisdiction excludes this node, it also omits those headers, the path
+// and the client address.
 type accessLogEntry struct {
 	Time      string             `json:"time"`
 	ID        string             `json:"id"`
@@ -115,8 +115,7 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 		Fuel:      v.receipt.Fuel,
 	}
 
-	// A node outside the host's residency must not record who asked for what.
-	if v.excludingResidencyRule == "" {
+	if v.mayRecordDetails() {
 		line.Client, line.Path = v.meta.clientIP, truncate.Bytes(r.URL.EscapedPath(), maxLoggedValueBytes)
 		line.Agent, line.Referer = truncate.Bytes(r.Header.Get("User-Agent"), maxLoggedValueBytes), withoutQuery(r.Header.Get("Referer"))
 	}
@@ -137,7 +136,7 @@ func (l *accessLog) logRequest(v *requestState, elapsed time.Duration) {
 		line.Function = v.fn.Name
 	}
 	if v.err != nil {
-		line.Error = truncate.Bytes(v.err.Error(), maxLoggedValueBytes)
+		line.Error = truncate.Bytes(v.errorForLog(), maxLoggedValueBytes)
 	}
 
 	b, err := json.Marshal(&line)

@@ -80,11 +80,12 @@ type informationalResponse struct {
 // executionInfo describes where and how a function ran. It fills the Perigee-Receipt header of every client that shares
 // the response.
 type executionInfo struct {
-	receipt     Receipt
-	timing      serverTiming
-	runLocation int
-	attempts    int
-	exception   string
+	receipt      Receipt
+	timing       serverTiming
+	runLocation  int
+	attempts     int
+	exception    string
+	jurisdiction string
 }
 
 const (

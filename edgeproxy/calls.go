@@ -16,6 +16,9 @@ func (meta *requestMeta) contextForGuest(ctx context.Context, fn *perigee.Functi
 	if meta.located {
 		ctx = reqctx.WithDatabase(ctx, fn.Name, meta.database)
 	}
+	if meta.jurisdiction != "" {
+		ctx = reqctx.WithJurisdiction(ctx, meta.jurisdiction)
+	}
 	if rev == fn.Live.ID && !manifest.MakesCalls(&fn.Live.Manifest) {
 		return ctx
 	}

@@ -11,7 +11,7 @@ import (
 
 // executionInfo returns where the function ran, its timing and the number of attempts so far.
 func (v *requestState) executionInfo() executionInfo {
-	return executionInfo{v.receipt, v.timing, v.runLocation, v.attempts, v.exception}
+	return executionInfo{v.receipt, v.timing, v.runLocation, v.attempts, v.exception, v.meta.jurisdiction}
 }
 
 // copyExecutionInfo adopts the node, timing and attempt count of a shared cache fill, so that this request reports them
@@ -21,6 +21,7 @@ func (v *requestState) copyExecutionInfo(r executionInfo) {
 	v.receipt = r.receipt
 	v.receipt.Via, v.receipt.Entry, v.receipt.ID = mine.Via, mine.Entry, mine.ID
 	v.timing, v.runLocation, v.attempts, v.exception = r.timing, r.runLocation, r.attempts, r.exception
+	v.meta.jurisdiction = r.jurisdiction
 }
 
 // waitForCacheFill waits while another client's identical request fetches the response. It returns the resulting cache

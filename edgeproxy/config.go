@@ -180,7 +180,8 @@ type Config struct {
 
 	AccessLog io.Writer // receives one JSON line per request, in a single Write; may be nil
 
-	// Observe is called after each request that this gateway received. It must not block, and may be nil.
+	// Observe is called after each request that this gateway received, and for those of RequestSummary.EntryNode. It must
+	// not block, and may be nil.
 	Observe func(RequestSummary)
 
 	Logger  *slog.Logger // nil = slog.Default()

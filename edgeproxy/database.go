@@ -2,9 +2,9 @@ package edgeproxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -58,21 +58,67 @@ func (v *requestState) steerToDatabase(ctx context.Context, database string) err
 	}
 
 	// The region is forced at first, because a node without the bundle would never get a request that only prefers it.
-	v.jurisdiction = at.Within
+	v.meta.jurisdiction = at.Within
 	v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: string(at.Region)}
 	v.mayRelaxSteering = true
-	isOutside := at.Within != "" && !slices.Contains(v.view.Desired.Regions.Groups(at.Region), at.Within)
-	if at.Region == "" || isOutside {
+	if at.Region == "" || v.meta.excludes(at.Region, v.view) {
 		v.relaxSteering()
 	}
 	return nil
 }
 
+// excludes reports whether a region is outside the jurisdiction of the request's database.
+func (meta *requestMeta) excludes(region perigee.Region, view *perigee.View) bool {
+	return !manifest.MayRelay(view, meta.jurisdiction, perigee.NodeClaims{Region: region})
+}
+
+// isOutsideJurisdiction reports whether this node may pass the request on, but must record none of its content.
+func (v *requestState) isOutsideJurisdiction() bool {
+	return v.meta.excludes(v.proxy.cfg.Region, v.view)
+}
+
+// observeForGateway records a forwarded request in place of a gateway that is outside its jurisdiction.
+//
+//go:noinline
+func (p *Proxy) observeForGateway(w *hopResponseWriter, r *http.Request, m *hopMeta, fn *perigee.Function) {
+	_, wasRefused := errors.AsType[*perigee.HopError](w.failure)
+	if p.cfg.Observe == nil || wasRefused || w.asksForReplay || !m.excludes(m.entryRegion, p.cfg.View()) {
+		return
+	}
+
+	v := &requestState{
+		proxy:         p,
+		view:          p.cfg.View(),
+		fn:            fn,
+		startedAt:     w.startedAt,
+		clientRequest: r,
+		host:          canonicalHost(r.Host),
+		meta:          m.requestMeta,
+		receipt:       Receipt{Region: p.cfg.Region, Node: p.cfg.Self, Revision: m.revision, Reason: string(placement.ReasonDatabase)},
+		runLocation:   ranLocally,
+		timing:        serverTiming{attemptStart: w.startedAt, local: w.timeline},
+		response:      responseWriter{status: w.status, wireBytes: w.bodyBytes},
+		err:           w.failure,
+	}
+	v.recordResult(w.result)
+	elapsed := time.Since(w.startedAt)
+	if w.upgraded {
+		v.response.status, elapsed = http.StatusSwitchingProtocols, w.runTime
+	}
+
+	s := v.summary(elapsed)
+	if s.Status == 0 { // it is the gateway that responds
+		s.Status = v.errorResponse(v.err).status
+	}
+	s.Entry, s.EntryNode = m.entryRegion, m.entryNode
+	p.cfg.Observe(s)
+}
+
 // relaxSteering gives up a forced region in which no node can take the request. It never gives up a jurisdiction.
 func (v *requestState) relaxSteering() {
 	v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerPrefer, false
-	if v.jurisdiction != "" {
-		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: v.jurisdiction}
+	if v.meta.jurisdiction != "" {
+		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: v.meta.jurisdiction}
 	}
 }
 
@@ -82,7 +128,7 @@ func (v *requestState) jurisdictionError(r *placement.Refusal) errorResponse {
 		status:     http.StatusServiceUnavailable,
 		causeLabel: "database",
 		retryAfter: 5 * time.Second,
-		message:    fmt.Sprintf("The request for %q must run in %s, the jurisdiction of its database, but no node there can serve it now.", v.fn.Name, v.jurisdiction),
+		message:    fmt.Sprintf("The request for %q must run in %s, the jurisdiction of its database, but no node there can serve it now.", v.fn.Name, v.meta.jurisdiction),
 		remedy:     "Try again later. `perigee explain route` with the URL shows the state of each node.",
 	}
 	if manifest.HasOneInstance(v.fn) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 )
 
 // databaseWorld is a cluster whose gateway is in Sydney. Its function asks for the database in X-Ask, as the JavaScript binding
@@ -17,6 +18,7 @@ import (
 type databaseWorld struct {
 	*world
 	gateway   *Proxy
+	proxies   map[perigee.NodeID]*Proxy
 	databases map[string]DatabaseLocation
 	runs      []string // the regions
 }
@@ -32,8 +34,9 @@ func newDatabaseWorld(t *testing.T, routeBy string) *databaseWorld {
 	})
 
 	mesh := newMesh()
+	w.proxies = map[perigee.NodeID]*Proxy{}
 	for id := range w.view.Load().Observed.Nodes {
-		p := newProxy(t, w.world, string(id), newLocal(w.serve), mesh)
+		p := newProxy(t, w.world, string(id), newLocal(w.serve), mesh, func(c *Config) { c.CacheSize = 1 << 20 })
 		p.cfg.LocateDatabase = func(_ context.Context, _ *perigee.Manifest, database string) (DatabaseLocation, error) {
 			if database == "tenants/lost" {
 				return DatabaseLocation{}, errors.New("the catalog has no primary")
@@ -41,6 +44,7 @@ func newDatabaseWorld(t *testing.T, routeBy string) *databaseWorld {
 			return w.databases[database], nil
 		}
 		mesh.add(id, p)
+		w.proxies[id] = p
 		if id == "syd-1" {
 			w.gateway = p
 		}
@@ -108,6 +112,61 @@ func TestRouteByRunsARequestOnlyWithinItsDatabasesJurisdiction(t *testing.T) {
 	w.expect(t, "bell.tenants.test/", 0, "wdc", "200")
 	w.stop("wdc-1")
 	w.expect(t, "bell.tenants.test/", 0, "syd", "200")
+}
+
+func TestOnlyNodesInTheJurisdictionRecordTheDetailsOfARequest(t *testing.T) {
+	for _, c := range []struct {
+		name, routeBy string
+		cached        bool
+	}{{"route_by", "subdomain", false}, {"replay", "", false}, {"cache miss", "subdomain", true}} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newDatabaseWorld(t, c.routeBy)
+			w.change(func(m *perigee.Manifest) { m.Cache.Enabled = c.cached })
+			summaries := map[perigee.NodeID]chan RequestSummary{}
+			for id, p := range w.proxies {
+				summaries[id] = make(chan RequestSummary, 4)
+				p.cfg.Observe = func(s RequestSummary) { summaries[id] <- s }
+				p.cfg.Local = crashingLocal{p.cfg.Local}
+			}
+			spans := &spanLog{}
+			w.gateway.accessLog, w.gateway.cfg.Spans = newAccessLog(io.Discard, func() {}), spans
+			get := func(p *Proxy) {
+				r := request("GET", "/patients/7", nil)
+				r.Host = "acme.tenants.test"
+				r.Header.Set("X-Ask", "tenants/acme")
+				r.Header.Set("Traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
+				send(p, r)
+			}
+
+			get(w.gateway)
+			outside, inside := <-summaries["syd-1"], <-summaries["fra-1"]
+			all := fmt.Sprintf("%+v %+v %s %+v", outside, outside.Failure, <-w.gateway.accessLog.lines, spans.all)
+			if !outside.Withheld || outside.Status != 502 || strings.Contains(all, "patient") || strings.Contains(all, `"client"`) || len(spans.all) == 0 {
+				t.Errorf("the gateway has recorded %s", all)
+			}
+			isWhole := func(s RequestSummary) bool {
+				return s.Within == "eu27" && s.Path == "/patients/7" && s.Status == 502 && strings.Contains(s.Failure.Message, "patient 7 in eu27")
+			}
+			if !isWhole(inside) || inside.ID != outside.ID || inside.Outcome != outside.Outcome || inside.EntryNode != "syd-1" {
+				t.Errorf("the worker has recorded %+v, %+v", inside, inside.Failure)
+			}
+
+			get(w.proxies["ams-1"])
+			if s := <-summaries["ams-1"]; !isWhole(s) || s.Withheld || len(summaries["fra-1"]) > 0 {
+				t.Errorf("a gateway inside has recorded %+v, and the worker %d requests", s, len(summaries["fra-1"]))
+			}
+		})
+	}
+}
+
+// crashingLocal fails the requests that were placed for a database, and quotes their jurisdiction.
+type crashingLocal struct{ Local }
+
+func (l crashingLocal) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (Result, error) {
+	if r.Header.Get(headerDatabase) == "" {
+		return l.Local.Invoke(ctx, fn, rev, w, r)
+	}
+	return Result{}, &GuestError{Kind: FaultTrap, Detail: "no patient 7 in " + reqctx.Jurisdiction(ctx)}
 }
 
 func TestRouteByFindsTheNameThatTheFunctionMaySeeInAPath(t *testing.T) {

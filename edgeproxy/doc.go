@@ -59,6 +59,7 @@
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //	Perigee-Hop-Database   the database for which the entry node has chosen the worker; absent if there is none
 //	Perigee-Hop-Located    "1" if that database exists
+//	Perigee-Hop-Within     the group of regions to which its jurisdiction confines the request; absent if there is none
 //	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
 //	Perigee-Hop-Bookmarks  the writes that local reads must see, or "none"; absent unless the entry node keeps track of writes
 //	Perigee-Hop-Late       always "1"; without it, a worker of 0.10 reports no fault in the trailer

@@ -118,7 +118,7 @@ func (e *explanation) follow(from routingStep) {
 	case stepDatabase:
 		e.routeToDatabase(d.database)
 	case stepKnownReplay:
-		if !e.replay(d.replay) && v.jurisdiction == "" {
+		if !e.replay(d.replay) && v.meta.jurisdiction == "" {
 			v.regionSteering, v.mayRelaxSteering = placement.Steer{}, false
 			e.follow(d.step + 1)
 		}

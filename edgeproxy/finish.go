@@ -191,7 +191,7 @@ func (v *requestState) logAtDebugLevel(elapsed time.Duration) {
 		attrs = append(attrs, slog.String("ran", string(v.receipt.Node)), slog.String("start", v.receipt.Start))
 	}
 	if v.err != nil {
-		attrs = append(attrs, slog.String("err", v.err.Error()))
+		attrs = append(attrs, slog.String("err", v.errorForLog()))
 	}
 	p.log.LogAttrs(ctx, slog.LevelDebug, "request", attrs...)
 }

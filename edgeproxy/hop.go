@@ -201,6 +201,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		ctx = bookmark.With(ctx, w.bookmarks)
 		watchCallerWrites(r, w.bookmarks)
 	}
+	if m.jurisdiction != "" {
+		defer p.observeForGateway(w, r, m, fn)
+	}
 	w.timeline = timeline.New(w.startedAt)
 	defer w.timeline.Stop()
 	ctx = timeline.With(ctx, w.timeline)
@@ -261,6 +264,8 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 		err = &perigee.HopError{Node: p.cfg.Self, Code: perigee.RefusedDraining}
 	}
 
+	w.failure = err
+
 	// One invalid trailer of the function would make the link drop all, and the response would look complete.
 	clear(w.Header())
 	if w.wroteHeader {
@@ -273,6 +278,7 @@ func (p *Proxy) writeHopFailure(ctx context.Context, w *hopResponseWriter, m *ho
 	respondWith := func(status int, name, value string) {
 		w.extraHeaders[name] = []string{value}
 		w.WriteHeader(status)
+		w.status = 0
 	}
 	w.extraHeaders = http.Header{}
 	reportLimit := func(l string) {
@@ -329,6 +335,12 @@ type hopResponseWriter struct {
 	timeline  *timeline.Timeline
 	runTime   time.Duration // until the header was written
 	wroteBody bool          // a trailer would keep the link from adding the length of an empty body
+
+	// These fields are for observeForGateway.
+	status        int // 0 unless the function has responded
+	bodyBytes     int64
+	asksForReplay bool
+	failure       error
 
 	bookmarks *bookmark.Set // nil unless the entry node has asked for the request's writes
 
@@ -391,6 +403,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	h := a.w.Header()
 	lifetime, replay, replayRule := h[cache.TargetedField], h[headerReplay], h[headerReplayCache]
 	dropInternalHeaders(h)
+	a.status, a.asksForReplay = status, len(replay) > 0
 	setOrDelete(h, headerReplay, replay)
 	setOrDelete(h, headerReplayCache, replayRule)
 	setOrDelete(h, cache.TargetedField, lifetime)
@@ -485,6 +498,7 @@ func (a *hopResponseWriter) Write(p []byte) (int, error) {
 		defer a.idleCtx.markActive()
 		return a.w.Write(piece)
 	})
+	a.bodyBytes += int64(n)
 	if err == nil && !a.hasContentLength {
 		err = a.flush()
 	}

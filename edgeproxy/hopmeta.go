@@ -37,6 +37,7 @@ const (
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 	headerHopDatabase        = "Perigee-Hop-Database"
 	headerHopLocated         = "Perigee-Hop-Located"
+	headerHopJurisdiction    = "Perigee-Hop-Within"
 	headerHopVote            = "Perigee-Hop-Vote"
 	headerHopBookmarks       = "Perigee-Hop-Bookmarks"
 	headerHopLateFaults      = "Perigee-Hop-Late"
@@ -79,6 +80,7 @@ type requestMeta struct {
 	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
 	database     string         // the database for which the node was chosen, such as tenants/acme; "" = none
 	located      bool           // that database exists
+	jurisdiction string         // the group of regions to which that database confines the request; "" = none
 	subdomain    string         // see Desired.CutSubdomain; a worker derives it from the host
 }
 
@@ -179,6 +181,9 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.located {
 		set(headerHopLocated, "1")
 	}
+	if m.jurisdiction != "" {
+		set(headerHopJurisdiction, m.jurisdiction)
+	}
 
 	delete(h, headerHopVote)
 	if m.vote != "" { // the entry node's vote spares the primary a round trip to confirm its leadership
@@ -255,6 +260,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
 	m.database = p.singleValue(headerHopDatabase, false)
 	m.located = p.boolValue(headerHopLocated)
+	m.jurisdiction = p.dnsLabelValue(headerHopJurisdiction, false)
 
 	m.vote = p.singleValue(headerHopVote, false)
 	m.bookmarks = p.singleValue(headerHopBookmarks, false)

@@ -95,7 +95,7 @@ func (v *requestState) followReplays(ctx context.Context, mayRemember bool) erro
 				expires: now.Add(rule.maxAge),
 			}, rule.selector, now)
 		}
-		namesRegion := v.regionSteering.Mode == placement.SteerForce && v.jurisdiction == ""
+		namesRegion := v.regionSteering.Mode == placement.SteerForce && v.meta.jurisdiction == ""
 		if refusal, ok := errors.AsType[*placementRefusalError](err); ok && namesRegion {
 			return v.replayRefused(refusal.Refusal)
 		}
@@ -119,7 +119,7 @@ func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *repl
 	}
 
 	remembered.forget(known.key)
-	if _, refused := errors.AsType[*placementRefusalError](err); !refused || v.jurisdiction != "" {
+	if _, refused := errors.AsType[*placementRefusalError](err); !refused || v.meta.jurisdiction != "" {
 		return err
 	}
 	v.meta.replayedFrom, v.meta.database, v.meta.located = "", "", false
@@ -184,7 +184,7 @@ func (v *requestState) steerReplay(ctx context.Context, target string, earlier i
 		}
 		return v.steerToDatabase(ctx, strings.Clone(database))
 	}
-	if v.jurisdiction != "" {
+	if v.meta.jurisdiction != "" {
 		return refuse(http.StatusBadGateway, "the request must stay in the jurisdiction of its database", "Ask for no other replay of this request.")
 	}
 

@@ -56,8 +56,7 @@ type requestState struct {
 
 	cookieBookmarks *bookmark.Set // nil unless the response sets the cookies of reads_cookie
 
-	mayRelaxSteering bool   // see relaxSteering
-	jurisdiction     string // the group of regions to which the request's database confines it; "" = none
+	mayRelaxSteering bool // see relaxSteering
 
 	response            responseWriter
 	stallGuard          stallGuard

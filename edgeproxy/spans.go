@@ -116,8 +116,7 @@ func (v *requestState) recordSpan(elapsed time.Duration) {
 		},
 	}
 
-	// A node outside the host's residency must not record what was asked for.
-	if v.excludingResidencyRule == "" {
+	if v.mayRecordDetails() {
 		s.Attributes = append(s.Attributes, slog.String("url.path", truncate.Bytes(v.clientRequest.URL.EscapedPath(), maxLoggedValueBytes)))
 		s.Attributes = appendTotals(s.Attributes, v.breakdown(elapsed).parts(elapsed))
 	}

@@ -196,7 +196,7 @@ func (v *requestState) rewordRefusal(pr *errorResponse) {
 	case unavailable && len(v.view.Desired.Unset(&v.fn.Live.Manifest)) > 0:
 		pr.message, pr.responsibleRule = fmt.Sprintf("The function %q cannot start, because one of its secrets has no value.", v.fn.Name), ""
 		pr.remedy = "`perigee status` names the secret."
-	case v.jurisdiction != "":
+	case v.meta.jurisdiction != "":
 		*pr = v.jurisdictionError(refusal.Refusal)
 	case v.receiptLevel == ReceiptFull:
 	case unavailable:

@@ -14,7 +14,7 @@ import (
 )
 
 // RequestSummary describes a finished request to Config.Observe. Like the access log, it has no query string, and no
-// path if a residency rule excludes this node. Its text comes from clients and guests and may contain any bytes.
+// path if a residency rule or a jurisdiction excludes this node. Its text comes from clients and guests and may contain any bytes.
 type RequestSummary struct {
 	ID       string
 	Started  time.Time
@@ -42,7 +42,13 @@ type RequestSummary struct {
 
 	Failure *RequestFailure // nil unless the request was refused or failed
 
-	Within string // the group of regions that the summary must not leave, for a Durable Object with a jurisdiction
+	Within string // the group of regions that the summary must not leave: the jurisdiction of its object or database
+
+	// A gateway outside the jurisdiction of the request's database sets Withheld, and leaves out the path and the guest's text.
+	// The node that runs the function then makes the whole summary, and names that gateway in Entry and EntryNode.
+	Withheld  bool
+	Entry     perigee.Region
+	EntryNode perigee.NodeID
 
 	StoredTiming string // the result of Timing, for a summary that was read from a file
 	breakdown    breakdown
@@ -93,8 +99,7 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 		s.Wait = at.Sub(v.startedAt)
 	}
 
-	// A node outside the host's residency must not record what was asked for.
-	if v.excludingResidencyRule == "" {
+	if v.mayRecordDetails() {
 		s.Path = r.URL.EscapedPath()
 	}
 
@@ -113,6 +118,15 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	if (v.err != nil && !s.Outcome.ClientLeft()) || v.exception != "" {
 		s.Failure = v.failure()
 	}
+	s.Withheld = v.isOutsideJurisdiction()
+	if !s.Withheld {
+		s.Within = v.meta.jurisdiction
+	} else {
+		s.breakdown = breakdown{} // it names the hosts that the function has called
+		if s.Failure != nil && !s.Failure.Refused {
+			s.Failure.Message = "The details stay in " + v.meta.jurisdiction + "."
+		}
+	}
 
 	switch {
 	case s.Failure != nil && s.Failure.Refused: // no node is reported for a refused request
@@ -124,6 +138,19 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 		s.Placement, s.ColdStart = v.receipt.Reason, v.receipt.Start == StartCold
 	}
 	return s
+}
+
+// mayRecordDetails reports whether residency and jurisdictions let this node record who has asked for what.
+func (v *requestState) mayRecordDetails() bool {
+	return v.excludingResidencyRule == "" && !v.isOutsideJurisdiction()
+}
+
+// errorForLog returns the text of v.err, which may quote the guest, as far as this node may record it.
+func (v *requestState) errorForLog() string {
+	if v.isOutsideJurisdiction() {
+		return v.errorResponse(v.err).causeLabel
+	}
+	return v.err.Error()
 }
 
 // hashClient takes an IPv6 network for one client, because a host can choose any address in its /64.

@@ -53,7 +53,7 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 
 // keepLine receives the output of all guests.
 func (n *Node) keepLine(l runtime.Line) {
-	n.logBuffer.Keep(l)
+	l = n.logBuffer.Keep(l)
 	if l.Level >= slog.LevelWarn {
 		line := traffic.Line{Time: l.Time, Function: l.Function, Request: l.Request, Text: l.Text, Within: l.Within}
 		n.recorder.ObserveErrorLine(line, n.secrets.Redact)

@@ -74,7 +74,7 @@ type Line struct {
 	Revision perigee.RevisionID
 	Request  string // request ID, or "" during startup
 	Text     string
-	Within   string // the group of regions that the line must not leave, if it comes from a Durable Object with a jurisdiction
+	Within   string // the group of regions that the line must not leave, if its object or database has a jurisdiction
 	Trace    string // trace ID, or "" unless the request is sampled
 	Host     string // the request's host, which the receiver of the line adds
 }

@@ -16,3 +16,17 @@ func WithDatabase(ctx context.Context, function, database string) context.Contex
 func IsPlacedFor(ctx context.Context, function, database string) bool {
 	return ctx.Value(databaseKey{function, database}) != nil
 }
+
+type jurisdictionKey struct{}
+
+// WithJurisdiction returns the context of a request whose database confines it to a group of regions.
+func WithJurisdiction(ctx context.Context, group string) context.Context {
+	return context.WithValue(ctx, jurisdictionKey{}, group)
+}
+
+// Jurisdiction returns the group of regions that the request's log lines must not leave, or "". A function that the request
+// calls on the same node inherits it.
+func Jurisdiction(ctx context.Context) string {
+	group, _ := ctx.Value(jurisdictionKey{}).(string)
+	return group
+}

@@ -30,9 +30,9 @@ type Local struct {
 	ObjectCrashed func(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
 	// CrashedInTrace is the same for a sampled request.
 	CrashedInTrace func(trace, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
-	// Requests learns the host of each request while it runs. It is optional too.
+	// Requests learns the host and jurisdiction of each request while it runs. It is optional too.
 	Requests interface {
-		Begin(id, host string)
+		Begin(id, host, within string)
 		End(id string)
 	}
 
@@ -57,7 +57,7 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	if l.Requests != nil {
 		id := r.Header.Get(edgeproxy.HeaderRequestID)
-		l.Requests.Begin(id, r.Host)
+		l.Requests.Begin(id, r.Host, reqctx.Jurisdiction(ctx))
 		defer l.Requests.End(id)
 	}
 	if manifest.SharesInstance(&fn.Live.Manifest) {

@@ -42,7 +42,7 @@ func BenchmarkRequest(b *testing.B) {
 			s := withArchive(b.TempDir())
 			for i := 0; b.Loop(); i++ {
 				id := ids[i%len(ids)]
-				s.lines.Begin(id, "shop.example.com")
+				s.lines.Begin(id, "shop.example.com", "")
 				if lines > 0 {
 					s.lines.Keep(typicalLine(id, i))
 				}

@@ -1,28 +1,32 @@
 package logs
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
 )
 
-// requestHosts knows the hosts of the requests that run on this node, because guests tag their lines only with an ID. It
-// also remembers the latest finished requests, for their background work.
+// requestHosts knows the hosts and jurisdictions of the requests that run on this node, because guests tag their lines only
+// with an ID. It also remembers the latest finished requests, for their background work.
 type requestHosts [16]hostShard
 
 const finishedPerShard = 512
 
 type hostShard struct {
 	mu       sync.Mutex
-	hosts    map[string]string // by request ID
+	hosts    map[string]requestTags // by request ID
 	finished [finishedPerShard]string
 	next     int // index of the oldest ID in finished
 }
 
+type requestTags struct{ host, within string }
+
 func (h *requestHosts) shard(id string) *hostShard { return &h[int(id[len(id)-1])%len(h)] }
 
-// Begin attributes the lines of a request to the value of its Host header. The caller must call End.
-func (l *Lines) Begin(id, host string) {
+// Begin attributes the lines of a request to the value of its Host header, and keeps them within a group of regions
+// unless that is "". The caller must call End.
+func (l *Lines) Begin(id, host, within string) {
 	if id == "" {
 		return
 	}
@@ -31,11 +35,10 @@ func (l *Lines) Begin(id, host string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.hosts == nil {
-		s.hosts = map[string]string{}
+		s.hosts = map[string]requestTags{}
 	}
-	if _, known := s.hosts[id]; !known {
-		s.hosts[id] = host
-	}
+	known := s.hosts[id] // a replay may bring the request back, with a jurisdiction
+	s.hosts[id] = requestTags{cmp.Or(known.host, host), cmp.Or(within, known.within)}
 }
 
 // End says that the response to a request is complete.
@@ -52,15 +55,15 @@ func (l *Lines) End(id string) {
 	s.next = (s.next + 1) % finishedPerShard
 }
 
-// of returns a request's host in the form in which gateways record it, or "".
-func (h *requestHosts) of(id string) string {
+// of returns a request's host in the form in which gateways record it, and its jurisdiction. Either may be "".
+func (h *requestHosts) of(id string) (host, within string) {
 	if id == "" {
-		return ""
+		return "", ""
 	}
 
 	s := h.shard(id)
 	s.mu.Lock()
-	host := s.hosts[id]
+	tags := s.hosts[id]
 	s.mu.Unlock()
-	return edgeproxy.CanonicalHost(host)
+	return edgeproxy.CanonicalHost(tags.host), tags.within
 }

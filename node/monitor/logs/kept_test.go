@@ -65,10 +65,10 @@ func TestEachLineIsReturnedOnceFromMemoryOrDisk(t *testing.T) {
 
 func TestLinesHaveTheHostOfTheirRequestAndCanBeForgotten(t *testing.T) {
 	s := alone()
-	s.lines.Begin("a1", "Acme.example:8443")
-	s.lines.Begin("b1", "other.example")
+	s.lines.Begin("a1", "Acme.example:8443", "")
+	s.lines.Begin("b1", "other.example", "")
 	for i := range 2 * finishedPerShard {
-		s.lines.Begin(fmt.Sprint(i, "1"), "busy.example")
+		s.lines.Begin(fmt.Sprint(i, "1"), "busy.example", "")
 		s.lines.End(fmt.Sprint(i, "1"))
 	}
 	s.lines.End("a1")
@@ -101,5 +101,45 @@ func TestNodeOfEarlierReleaseIsNamedAndFiltered(t *testing.T) {
 	s.controlTransport = func(perigee.NodeID) http.RoundTripper { return earlierRelease{} }
 	if lines, warning := search(t, s, "wdc-1", admin.Search{Text: "want"}); len(lines) != 1 || !strings.Contains(warning, "earlier release") {
 		t.Errorf("got %+v and %q", lines, warning)
+	}
+}
+
+type builtinRegions struct{ cluster }
+
+func (builtinRegions) View() *perigee.View {
+	return &perigee.View{Desired: &perigee.Desired{Regions: perigee.BuiltinRegions()}}
+}
+
+func TestLinesOfATenantsRequestPassOnlyThroughItsJurisdiction(t *testing.T) {
+	dir := t.TempDir()
+	s := withArchive(dir)
+	s.lines.Begin("a1", "acme.example", "")
+	s.lines.End("a1")
+	s.lines.Begin("a1", "acme.example", "eu27") // replayed on the same node
+	s.lines.Begin("b1", "bell.example", "")
+	for _, id := range []string{"a1", "b1"} {
+		s.lines.Keep(runtime.Line{Time: time.Now(), Function: "f", Request: id, Text: "x"})
+	}
+	s.lines.Crashed("f", "", "a1", &runtime.GuestError{Kind: runtime.GuestTrap})
+
+	for _, s := range []*Logs{s, withArchive(dir)} { // the second has only the files
+		s.gossip = builtinRegions{}
+		for relay, want := range map[perigee.Region]string{"ams": "a1 b1 a1", "syd": "notice b1"} {
+			var got []string
+			q := Query{Function: "f", last: 10, relay: perigee.NodeClaims{Region: relay}}
+			err := s.localLogs(t.Context(), q, func(events []admin.LogEvent) error {
+				for _, e := range events {
+					if e.Line != nil {
+						got = append(got, e.Line.Request)
+					} else if e.Omitted != "" {
+						got = append(got, "notice")
+					}
+				}
+				return nil
+			})
+			if err != nil || strings.Join(got, " ") != want {
+				t.Errorf("through %s: got %v, %v, want %s", relay, got, err, want)
+			}
+		}
 	}
 }

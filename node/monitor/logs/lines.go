@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"cmp"
 	"log/slog"
 	"strings"
 	"sync"
@@ -62,9 +63,11 @@ func NewLines() *Lines {
 	}
 }
 
-// Keep adds a line to its function's buffer and to the archive.
-func (l *Lines) Keep(line runtime.Line) {
-	line.Host = l.hosts.of(line.Request)
+// Keep adds a line to its function's buffer and to the archive. It returns the line with the host and jurisdiction of its
+// request.
+func (l *Lines) Keep(line runtime.Line) runtime.Line {
+	host, within := l.hosts.of(line.Request)
+	line.Host, line.Within = host, cmp.Or(line.Within, within)
 	l.Archive.Load().Add(traffic.Series{Function: line.Function, Kind: traffic.KindLines, Within: line.Within}, &traffic.Entry{
 		Time:   line.Time,
 		Host:   line.Host,
@@ -91,6 +94,7 @@ func (l *Lines) Keep(line runtime.Line) {
 		close(r.lineAdded)
 		r.lineAdded = nil
 	}
+	return line
 }
 
 // lineOf returns a line that Keep has added to the archive.

@@ -79,13 +79,19 @@ type Logs struct {
 	lines            *Lines
 	followingClients atomic.Int32
 	self             perigee.NodeClaims
-	gossip           *gossip.Gossip
+	gossip           cluster
 	controlTransport func(perigee.NodeID) http.RoundTripper
 }
 
 // New returns a Logs that reads this node's lines from buffer.
 func New(buffer *Lines, self perigee.NodeClaims, g *gossip.Gossip, control func(perigee.NodeID) http.RoundTripper) *Logs {
 	return &Logs{lines: buffer, self: self, gossip: g, controlTransport: control}
+}
+
+// cluster is the part of gossip.Gossip that Logs uses.
+type cluster interface {
+	View() *perigee.View
+	Members() []gossip.Member
 }
 
 // localLogs sends this node's lines to emit until they are exhausted, ctx is canceled or emit fails. An empty batch is

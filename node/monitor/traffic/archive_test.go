@@ -324,6 +324,7 @@ func TestKeptRequestHasEveryFieldThatTheLiveViewShows(t *testing.T) {
 			ID: "1", Started: time.Unix(5, 6), Duration: time.Second, Function: "shop", Method: "GET", Host: "h", Path: "/p",
 			Status: 502, Bytes: 7, Outcome: reqctx.Canceled, Trigger: "cron", Caller: "blog", Region: "ams", Node: "ams-1",
 			Revision: "r", Placement: "nearest", ColdStart: failure == nil, CacheHit: failure != nil, Failure: failure, StoredTiming: "t",
+			Entry: "syd", EntryNode: "syd-1",
 		}
 		var back request
 		eachEntry(entryOf(&r).appendTo(nil), func(e *Entry) { back = requestOf(Series{Function: "shop"}, e) })
@@ -337,8 +338,13 @@ func TestKeptRequestHasEveryFieldThatTheLiveViewShows(t *testing.T) {
 func TestEntryFormatIsStable(t *testing.T) {
 	r := request{ID: "1", Started: time.Unix(0, 5), Host: "h", Method: "GET", Path: "/p", Status: 500, Outcome: reqctx.Failed, Failure: &edgeproxy.RequestFailure{Exception: true, Message: "m"}}
 	want := "\x05\x01h\x011\x02/p\x01m\x03GET\x03500\x010\x010\x06failed\x02fx" + strings.Repeat("\x00", 10)
-	if got := (&decoder{rest: entryOf(&r).appendTo(nil)}).record(); string(got) != want {
-		t.Errorf("got %q, want %q", got, want)
+	if got := (&decoder{rest: entryOf(&r).appendTo(nil)}).record(); string(got) != want+"\x00\x00" {
+		t.Errorf("got %q, want %q and two empty fields", got, want)
+	}
+
+	var e Entry // fields that were appended may be missing
+	if !e.decode([]byte(want)) || !reflect.DeepEqual(requestOf(Series{}, &e), r) {
+		t.Errorf("read %+v", e)
 	}
 }
 
@@ -425,4 +431,28 @@ func FuzzEntries(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestRequestOfATenantIsCountedByItsGatewayAndKeptByItsWorker(t *testing.T) {
+	a := newTestArchive(t, t.TempDir(), 1<<30)
+	r := a.service().cfg.Recorder
+	for _, s := range []request{
+		{ID: "ran", Withheld: true, Node: "wdc-1", Failure: &edgeproxy.RequestFailure{Exception: true}},
+		{ID: "refused", Withheld: true, Failure: &edgeproxy.RequestFailure{Refused: true}},
+		{ID: "forwarded", Path: "/forwarded", Within: "eu27", EntryNode: "syd-1"},
+		{ID: "own", Path: "/own", Within: "eu27"},
+	} {
+		s.Function, s.Method, s.Outcome, s.Status, s.Started = "shop", "GET", reqctx.Failed, 500, time.Now()
+		r.Observe(s)
+		r.flush()
+	}
+
+	a.expect("/forwarded", "/own")
+	shown, _ := r.search(func(*request) bool { return true }, 10, nil)
+	if len(shown) != 3 || shown[0].ID != "refused" {
+		t.Errorf("the live view has %+v", shown)
+	}
+	if report := r.symptoms([]string{"shop"}); report.Symptoms["shop"] != 3 || strings.Contains(fmt.Sprintf("%+v", report), "/own") {
+		t.Errorf("counted %+v", report)
+	}
 }

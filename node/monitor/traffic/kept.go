@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -38,7 +39,7 @@ func kindOf(r *request) string {
 // rememberLocked adds a request to the memory and, if it has failed or was slow, to the archive.
 func (r *Recorder) rememberLocked(s *request) {
 	r.recent.add(s)
-	if kind := kindOf(s); kind != "" && s.Function != "" && r.Archive != nil {
+	if kind := kindOf(s); kind != "" && s.Function != "" && !s.Withheld && r.Archive != nil {
 		r.Archive.Add(Series{Function: s.Function, Kind: kind, Within: s.Within}, entryOf(s))
 	}
 }
@@ -55,7 +56,7 @@ func (s *storedRequest) fields(r *request) []*string {
 	return []*string{
 		&r.Path, &s.failure.Message, &r.Method, &s.status, &s.duration, &s.bytes, &s.outcome, &s.flags,
 		(*string)(&r.Region), (*string)(&r.Node), (*string)(&r.Revision), &r.Placement, &r.Trigger, &r.Caller,
-		&r.StoredTiming, &s.failure.Cause, &s.failure.Rule, &s.failure.Remedy,
+		&r.StoredTiming, &s.failure.Cause, &s.failure.Rule, &s.failure.Remedy, (*string)(&r.Entry), (*string)(&r.EntryNode),
 	}
 }
 
@@ -129,7 +130,7 @@ func (s *Service) matcher(q *requestQuery) func(*request) bool {
 	return func(r *request) bool {
 		// The other filters come last, or a notice would tell whether an object with some name exists.
 		only := q.filter.query.Function
-		return (only == "" || only == r.Function) && q.allows(r) && q.filter.matches(r, s.cfg.Self.Region)
+		return (only == "" || only == r.Function) && q.allows(r) && q.filter.matches(r, cmp.Or(r.Entry, s.cfg.Self.Region))
 	}
 }
 

@@ -129,15 +129,12 @@ func (r *Recorder) flushBatchLocked(b *batch) {
 	defer r.mu.Unlock()
 	for i := range b.requests {
 		s := &b.requests[i]
-		minute := minuteOf(finishTime(s))
-		open := r.openMinutes[minute]
-		if open == nil {
-			open = table{}
-			r.openMinutes[minute] = open
+		if s.EntryNode == "" { // otherwise that gateway counts it
+			r.countLocked(s)
 		}
-		open.at(key{function: s.Function, region: string(s.Region), revision: string(s.Revision)}).observe(s)
-		r.totals.observe(s)
-		r.countRouteLocked(s)
+		if isRecordedByWorker(s) {
+			continue
+		}
 		r.rememberLocked(s)
 		for _, f := range r.followers {
 			f.offer(s)
@@ -145,6 +142,24 @@ func (r *Recorder) flushBatchLocked(b *batch) {
 	}
 	clear(b.requests)
 	b.requests = b.requests[:0]
+}
+
+func (r *Recorder) countLocked(s *request) {
+	minute := minuteOf(finishTime(s))
+	open := r.openMinutes[minute]
+	if open == nil {
+		open = table{}
+		r.openMinutes[minute] = open
+	}
+	open.at(key{function: s.Function, region: string(s.Region), revision: string(s.Revision)}).observe(s)
+	r.totals.observe(s)
+	r.countRouteLocked(s)
+}
+
+// isRecordedByWorker reports whether a node inside the request's jurisdiction has a summary that says more than this one.
+func isRecordedByWorker(s *request) bool {
+	failedOnTheWay := s.Failure != nil && !s.Failure.Exception
+	return s.Withheld && s.Node != "" && !s.CacheHit && !failedOnTheWay
 }
 
 // closeMinutes moves the open minutes other than current into the history, and returns them.

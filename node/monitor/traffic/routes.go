@@ -46,6 +46,9 @@ func (r *Recorder) countRouteLocked(s *request) {
 		Untimed:     s.ColdStart || s.CacheHit,
 		TimedOut:    s.Failure != nil && s.Failure.Cause == string(edgeproxy.FaultDeadline),
 	}
+	if s.Within != "" { // any node may ask for the routes
+		counted.Path = ""
+	}
 	if s.Status == http.StatusSwitchingProtocols {
 		counted.Ended = time.Now() // the duration covers only the handshake
 
@@ -63,7 +66,7 @@ func (r *Recorder) countTriggerLocked(s *request) {
 		return
 	}
 	text := "Uncaught (in a " + s.Trigger + " trigger): " + strings.TrimPrefix(s.Failure.Message, "Uncaught exception: ")
-	r.uncaught.Add(Line{Time: finishTime(s), Function: s.Function, Text: text, Retried: true})
+	r.uncaught.Add(Line{Time: finishTime(s), Function: s.Function, Text: text, Within: s.Within, Retried: true})
 }
 
 // ObserveErrorLine looks for uncaught exceptions in a guest's standard error. redact removes the secrets from their text.

@@ -81,7 +81,7 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 	}
 }
 
-// omissions keeps the events of Durable Objects within their jurisdictions, and tells a stream once that it lacks some.
+// omissions keeps the records of objects and tenants within their jurisdictions, and tells a stream once that it lacks some.
 type omissions struct {
 	view     func() *perigee.View
 	self     perigee.NodeID
@@ -130,8 +130,8 @@ func (s *Service) describe(r *request) *admin.Request {
 		Outcome:   r.Outcome.String(),
 		Trigger:   r.Trigger,
 		Caller:    r.Caller,
-		Entry:     s.cfg.Self.Region,
-		EntryNode: s.cfg.Self.ID,
+		Entry:     cmp.Or(r.Entry, s.cfg.Self.Region),
+		EntryNode: cmp.Or(r.EntryNode, s.cfg.Self.ID),
 		Region:    r.Region,
 		Node:      r.Node,
 		Revision:  r.Revision,
