@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -113,7 +114,7 @@ func TestVerdictFollowsWhatClientsOfAnotherGatewaySee(t *testing.T) {
 	expect("", "degraded: function shop-staging is failing", nil)
 }
 
-func TestStatusQuotesExceptionsWithoutSecrets(t *testing.T) {
+func TestStatusAndLogsQuoteExceptionsWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	f := cluster(t, "fra", "ams")
 	ctx, policy := t.Context(), perigee.Policy{Pin: []string{"ams"}}
@@ -141,4 +142,16 @@ func TestStatusQuotesExceptionsWithoutSecrets(t *testing.T) {
 		}
 		return nil
 	})
+
+	eventually(t, time.Minute, "the line and the request are on disk", func() error {
+		if !keepsOnDisk(f.Member("ams-1"), "wrong key") || !keepsOnDisk(f.Member("fra-1"), "wrong key") {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	for _, m := range f.Members() {
+		if keepsOnDisk(m, "hunter2") {
+			t.Errorf("the files of %s have the secret", m.ID())
+		}
+	}
 }

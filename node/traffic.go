@@ -56,7 +56,7 @@ func (n *Node) keepLine(l runtime.Line) {
 	l = n.logBuffer.Keep(l)
 	if l.Level >= slog.LevelWarn {
 		line := traffic.Line{Time: l.Time, Function: l.Function, Request: l.Request, Text: l.Text, Within: l.Within}
-		n.recorder.ObserveErrorLine(line, n.secrets.Redact)
+		n.recorder.ObserveErrorLine(line)
 	}
 }
 

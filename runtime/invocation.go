@@ -121,6 +121,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	if rev.program != nil {
 		q.exchange.Log.Translate = rev.program.Places // applies the source map
 	}
+	q.exchange.Log.Secrets = rev.spec.Secrets
 	q.exchange.Log.Tag(req.Header.Get(abi.RequestID), rev.onLogLine)
 	if rev.command != nil {
 		q.exchange.Log.Redirect = q.writeCommandOutput

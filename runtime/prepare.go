@@ -247,6 +247,7 @@ func (rev *revision) warn(warning string) {
 
 func (rev *revision) logWarning(warning string) {
 	log := abi.NewLog(rev.logger, rev.logRate, new(atomic.Int64))
+	log.Secrets = rev.spec.Secrets
 	log.Tag("", rev.onLogLine)
 	log.Line(slog.LevelWarn, []byte(warning))
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,7 @@ type Spec struct {
 	Files    fs.FS             // optional files, mounted read-only at "/" and read concurrently
 	Limits   perigee.Limits    // zero Memory means the default; zero Timeout, Fuel and Concurrency mean unlimited
 	Env      map[string]string // the guest's environment
+	Secrets  *strings.Replacer // removes the secrets in Env from log lines; nil if there are none
 	Args     []string          // a module's command-line arguments, after the function's name
 	Warm     []string          // warm-up paths for a module or component, or for a Program that was bundled without any
 	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them

@@ -36,6 +36,7 @@ func (bs *bindings) addEnvAndTransports(ctx context.Context, rev *perigee.Revisi
 	if spec.Env, err = bs.cfg.Secrets.guestEnv(ctx, &rev.Manifest); err != nil {
 		return t, err
 	}
+	spec.Secrets = newRedactor(spec.rev.Manifest.Secrets, spec.Env) // in a trial, rev has some of them as variables
 	spec.Env = withNodeVariables(spec.Env, rev, b, bs.view())
 	spec.Outbound, spec.Dial, spec.egress = t.guestRoundTripper, t.dialer(), t.outbound
 	if b.Source != nil {

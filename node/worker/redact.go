@@ -3,6 +3,8 @@ package worker
 import (
 	"errors"
 	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -59,19 +61,46 @@ func (s *Secrets) cachedValue(id secretVersionID) string {
 	return s.decrypted[id]
 }
 
-// redactValue also finds a value in the query of a URL, and the password of a value that is a URL.
-func redactValue(text, name, value string) string {
+// newRedactor returns a replacer for the named values of env, or nil if none is long enough.
+func newRedactor(names []string, env map[string]string) *strings.Replacer {
+	type replacement struct{ form, name string }
+	var all []replacement
+	for _, name := range names {
+		for _, form := range formsOf(env[name]) {
+			if form = strings.TrimSpace(form); len(form) >= minRedactedBytes {
+				all = append(all, replacement{form, name})
+			}
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+
+	// The first match wins, and one value may begin with another.
+	slices.SortStableFunc(all, func(a, b replacement) int { return len(b.form) - len(a.form) })
+	var pairs []string
+	for _, r := range all {
+		pairs = append(pairs, r.form, "[secret "+r.name+"]")
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+// formsOf returns a value as it is, as in the query of a URL and as in a string literal. It adds each of its lines, because
+// output is logged line by line, and its password if it is a URL.
+func formsOf(value string) []string {
 	value = strings.TrimSpace(value)
-	forms := []string{value, url.QueryEscape(value)}
+	quoted := strconv.Quote(value)
+	forms := append(strings.Split(value, "\n"), value, url.QueryEscape(value), quoted[1:len(quoted)-1])
 	if u, err := url.Parse(value); err == nil {
 		password, _ := u.User.Password()
 		forms = append(forms, password)
 	}
+	return forms
+}
 
-	for _, form := range forms {
-		if len(form) >= minRedactedBytes {
-			text = strings.ReplaceAll(text, form, "[secret "+name+"]")
-		}
+func redactValue(text, name, value string) string {
+	if r := newRedactor([]string{name}, map[string]string{name: value}); r != nil {
+		return r.Replace(text)
 	}
 	return text
 }

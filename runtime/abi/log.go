@@ -71,6 +71,7 @@ type Log struct {
 	Prefix string
 
 	Translate func(string) string // rewrites each line, for example with a source map; may be nil
+	Secrets   *strings.Replacer   // removes the function's secrets from each line; may be nil
 	// Redirect, if it is not nil, receives standard output and standard error as they are, instead of the log.
 	Redirect func(slog.Level, []byte)
 
@@ -114,6 +115,10 @@ func (l *Log) Enabled(level slog.Level) bool {
 // Line logs one message of the guest.
 func (l *Log) Line(level slog.Level, msg []byte) {
 	text := sanitizeLogLine(msg)
+	if l.Secrets != nil {
+		text = l.Secrets.Replace(text)
+		text = strings.ToValidUTF8(text[:min(len(text), maxLogLineBytes)], "") // a name may be longer than its value
+	}
 	if l.Translate != nil {
 		text = l.Translate(text)
 	}

@@ -146,3 +146,15 @@ func TestGuestLogRateLimitCountsWholeLines(t *testing.T) {
 		})
 	}
 }
+
+func TestSecretsReachNeitherTheNodesLogNorTheFunctions(t *testing.T) {
+	var out bytes.Buffer
+	l, _ := newLog(&out)
+	l.Secrets = strings.NewReplacer("hunter2", "[secret KEY]")
+	l.Tag("1", func(line abi.Line) { out.WriteString(line.Text) })
+	fmt.Fprint(l.Stream(slog.LevelInfo), "key hun")
+	fmt.Fprint(l.Stream(slog.LevelInfo), "ter2\n")
+	if got := out.String(); strings.Count(got, "key [secret KEY]") != 2 {
+		t.Errorf("got %q", got)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -409,6 +410,15 @@ func TestEraseObeysScopeAndLeavesNoBytes(t *testing.T) {
 	}
 	if left, _, _ := s.backlog(t.Context(), everything(t, admin.TailQuery{Last: 10}), nil); len(left) != 2 {
 		t.Errorf("left %+v", left)
+	}
+
+	segments, _ := a.segmentsOf("") // one was rewritten, and one was not
+	for _, g := range segments {
+		for _, path := range []string{g.path, filepath.Dir(g.path)} {
+			if info, err := os.Stat(path); err != nil || (info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows") {
+				t.Errorf("other users can read %s: %v", path, err)
+			}
+		}
 	}
 }
 

@@ -69,11 +69,11 @@ func (r *Recorder) countTriggerLocked(s *request) {
 	r.uncaught.Add(Line{Time: finishTime(s), Function: s.Function, Text: text, Within: s.Within, Retried: true})
 }
 
-// ObserveErrorLine looks for uncaught exceptions in a guest's standard error. redact removes the secrets from their text.
-func (r *Recorder) ObserveErrorLine(l Line, redact func(function, text string) string) {
+// ObserveErrorLine looks for uncaught exceptions in a guest's standard error.
+func (r *Recorder) ObserveErrorLine(l Line) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.uncaught.Read(l, redact)
+	r.uncaught.Read(l)
 }
 
 func (r *Recorder) pruneRoutes() {

@@ -80,8 +80,6 @@ func TestRoutesObeyResidencyAndScope(t *testing.T) {
 	})
 }
 
-func unredacted(_, text string) string { return text }
-
 func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster()
@@ -92,7 +90,7 @@ func TestUncaughtExceptionsOfAllNodesAddUp(t *testing.T) {
 		thrown := &edgeproxy.RequestFailure{Exception: true, Message: "Uncaught exception: KeyError: 'to'"}
 		for range 3 {
 			for _, s := range []*Service{fra, syd} {
-				s.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"}, unredacted)
+				s.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: "shop", Text: "Promise rejected but never handled: 1"})
 			}
 			time.Sleep(20 * time.Second)
 			for _, trigger := range []string{perigee.TriggerQueue, perigee.TriggerCron, ""} {
@@ -118,7 +116,7 @@ func TestUncaughtExceptionsObeyResidencyJurisdictionAndScope(t *testing.T) {
 		}
 		for function, within := range map[string]string{"shop": "", "chat": "eu"} {
 			for _, text := range []string{"Uncaught (in an alarm):", "Error: no cart for anna"} {
-				fra.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: function, Text: text, Within: within}, unredacted)
+				fra.cfg.Recorder.ObserveErrorLine(Line{Time: time.Now(), Function: function, Text: text, Within: within})
 			}
 		}
 

@@ -115,8 +115,8 @@ func hasAnyPrefix(s string, prefixes []string) bool {
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(s, prefix) })
 }
 
-// Read counts the exception whose report a line completes. redact is applied to any text that is kept.
-func (t UncaughtLog) Read(l Line, redact func(function, text string) string) {
+// Read counts the exception whose report a line completes.
+func (t UncaughtLog) Read(l Line) {
 	switch e := t[l.Function]; {
 	case hasAnyPrefix(l.Text, completeReports):
 	case hasAnyPrefix(strings.TrimPrefix(l.Text, "ERROR:asyncio:"), headings): // the prefix of logging.basicConfig
@@ -130,7 +130,6 @@ func (t UncaughtLog) Read(l Line, redact func(function, text string) string) {
 	}
 
 	if !slices.ContainsFunc(disconnects, func(text string) bool { return strings.Contains(l.Text, text) }) {
-		l.Text = redact(l.Function, l.Text)
 		t.Add(l)
 	}
 }

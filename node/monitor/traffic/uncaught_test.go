@@ -10,8 +10,8 @@ func TestOnlyUncaughtExceptionsCount(t *testing.T) {
 	const traceback = "Traceback (most recent call last):\n  File \"app.py\", line 3, in send\nKeyError: 'to'"
 	for output, want := range map[string]string{
 		"Uncaught (in waitUntil):\nTypeError: fetch failed\n    at send (app.js:3)\nError: handled": "Uncaught (in waitUntil): TypeError: fetch failed",
-		"Uncaught (in a timer):\nError: wrong key hunter2":                                          "Uncaught (in a timer): Error: wrong key [secret]",
-		"Promise rejected but never handled: hunter2\nError: handled":                               "Promise rejected but never handled: [secret]",
+		"Uncaught (in a timer):\nError: wrong key abc":                                              "Uncaught (in a timer): Error: wrong key abc",
+		"Promise rejected but never handled: abc\nError: handled":                                   "Promise rejected but never handled: abc",
 		"Uncaught (in background work):\n" + traceback:                                              "Uncaught (in background work): KeyError: 'to'",
 		"Exception in thread Thread-1 (send):\n" + traceback:                                        "Exception in thread Thread-1 (send): KeyError: 'to'",
 		"Task exception was never retrieved\nfuture: <Task finished>\n" + traceback:                 "Task exception was never retrieved KeyError: 'to'",
@@ -22,10 +22,8 @@ func TestOnlyUncaughtExceptionsCount(t *testing.T) {
 	} {
 		log, now := UncaughtLog{}, time.Unix(1e9, 0)
 		for text := range strings.SplitSeq(output, "\n") {
-			log.Read(Line{Time: now, Function: "shop", Request: "a", Text: text}, func(_, text string) string {
-				return strings.ReplaceAll(text, "hunter2", "[secret]")
-			})
-			log.Read(Line{Time: now, Function: "shop", Request: "b", Text: "another request"}, nil)
+			log.Read(Line{Time: now, Function: "shop", Request: "a", Text: text})
+			log.Read(Line{Time: now, Function: "shop", Request: "b", Text: "another request"})
 		}
 		if got := log.Counts(now)["shop"]; got.Text != want || (got.Slots[0] == 1) != (want != "") {
 			t.Errorf("%q: got %+v", output, got)
@@ -69,7 +67,7 @@ func TestFailedDeliveriesAreAtMostAHint(t *testing.T) {
 	for range 40 {
 		now = now.Add(5 * time.Second)
 		for _, text := range []string{"Uncaught (in a queue trigger):", "Error: 429"} {
-			log.Read(Line{Time: now, Function: "mailer", Text: text}, func(_, text string) string { return text })
+			log.Read(Line{Time: now, Function: "mailer", Text: text})
 		}
 		log.Add(Line{Time: now, Function: "shop", Retried: true})
 		log.Add(Line{Time: now, Function: "shop"})

@@ -17,6 +17,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -58,8 +59,9 @@ type Config struct {
 // Spec describes a revision.
 type Spec struct {
 	Revision *perigee.Revision
-	Process  bundle.Process // its Env includes the function's variables and secrets
-	Input    string         // the standard input of each serving instance
+	Process  bundle.Process    // its Env includes the function's variables and secrets
+	Input    string            // the standard input of each serving instance
+	Secrets  *strings.Replacer // removes the secrets from log lines; nil if there are none
 	Layers   []sandbox.Layer
 	Probe    *http.Request // asks a server for its health path, or else for its route
 

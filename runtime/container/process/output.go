@@ -30,6 +30,7 @@ type output struct {
 func newOutput(p *pool) *output {
 	logger := p.executor.cfg.Logger.With("function", p.manifest.Name, "revision", p.spec.Revision.ID)
 	o := &output{pool: p, log: abi.NewLog(logger, p.logRate, new(atomic.Int64))}
+	o.log.Secrets = p.spec.Secrets
 	if a := p.spec.Attribution; a != nil {
 		o.log.Translate = a.Translate
 	}
