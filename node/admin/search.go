@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
+
+	"golang.org/x/net/idna"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -48,6 +51,14 @@ func ParseSearch(v url.Values) (Search, error) {
 		return s, fmt.Errorf("invalid host %.80q: expected one name without a scheme, port or wildcard, like shop.example.com", s.Host)
 	}
 
+	if strings.ContainsFunc(s.Host, func(c rune) bool { return c > unicode.MaxASCII }) { // clients send it in Punycode
+		ascii, err := idna.Lookup.ToASCII(s.Host)
+		if err != nil {
+			return s, fmt.Errorf("invalid host %.80q: %w", s.Host, err)
+		}
+		s.Host = ascii
+	}
+
 	for name, t := range map[string]*time.Time{"since": &s.Since, "until": &s.Until} {
 		if text := v.Get(name); text != "" {
 			ns, err := strconv.ParseInt(text, 10, 64)
@@ -74,15 +85,31 @@ func (s *Search) Matches(t time.Time, host, id string, texts ...string) bool {
 	}
 
 	part := strings.ToLower(s.Text)
-	if strings.Contains(id, part) {
+	if part == "" || (len(part) >= minIDPart && strings.Contains(id, part)) {
 		return true
 	}
 	for _, text := range texts {
-		if strings.Contains(strings.ToLower(text), part) {
+		if strings.Contains(strings.ToLower(text), part) || strings.Contains(strings.ToLower(unescaped(text)), part) {
 			return true
 		}
 	}
 	return false
+}
+
+// minIDPart keeps a text such as "404" or "cafe" from selecting, or erasing, the records whose random ID contains it.
+const minIDPart = 8
+
+// unescaped decodes a text that has percent escapes, as a path does. It returns "" for any other.
+func unescaped(text string) string {
+	last := strings.LastIndexByte(text, '%')
+	if last < 0 {
+		return ""
+	}
+	if len(text)-last < len("%00") { // a long path is cut anywhere
+		text = text[:last]
+	}
+	decoded, _ := url.PathUnescape(text)
+	return decoded
 }
 
 // Kept describes the records that a node has searched on its disk.
