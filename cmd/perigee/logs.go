@@ -27,7 +27,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 			"`perigee help log-shipping`.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1\n  perigee logs hello --host acme.example.com --text timeout",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.Last < 1 || q.Last > admin.MaxLastLines {
+			if cmd.Flags().Changed("last") && (q.Last < 1 || q.Last > admin.MaxLastLines) {
 				return usageErrorf("--last: expected 1 to %d lines", admin.MaxLastLines)
 			}
 			if cmd.Flags().Changed("id") {
@@ -50,7 +50,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 	search.register(f, "lines", "")
 	f.StringVar(&search.Request, "id", "", "show only lines of the request with this `ID`")
 	f.StringVar((*string)(&q.Node), "node", "", "show only lines from the node with this `ID`")
-	f.IntVarP(&q.Last, "last", "n", admin.DefaultLastLines, "begin with the last `N` matching lines, up to 5000")
+	f.IntVarP(&q.Last, "last", "n", 0, "begin with the last `N` matching lines, up to 5000; by default 1000, or 5000 with --since")
 	return c
 }
 

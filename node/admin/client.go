@@ -290,7 +290,7 @@ const (
 // LogsQuery selects log lines.
 type LogsQuery struct {
 	Search
-	Last   int            // begin with up to this many of the latest lines; 0 = DefaultLastLines
+	Last   int            // begin with up to this many of the latest lines; 0 = DefaultLastLines, or MaxLastLines with Since
 	Node   perigee.NodeID // "" = all nodes
 	Follow bool           // stream new lines until the context is canceled
 }

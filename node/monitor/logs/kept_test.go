@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -140,6 +141,16 @@ func TestLinesOfATenantsRequestPassOnlyThroughItsJurisdiction(t *testing.T) {
 			if err != nil || strings.Join(got, " ") != want {
 				t.Errorf("through %s: got %v, %v, want %s", relay, got, err, want)
 			}
+		}
+	}
+}
+
+func TestQueryForAPeriodReturnsMoreLinesByDefault(t *testing.T) {
+	for query, want := range map[string]int{"": admin.DefaultLastLines, "since=1": admin.MaxLastLines, "since=1&last=7": 7} {
+		r := httptest.NewRequest("GET", "/?"+query, nil)
+		r.SetPathValue("function", "f")
+		if q, err := ParseQuery(r); q.last != want || err != nil {
+			t.Errorf("%q: got %d, %v, want %d", query, q.last, err, want)
 		}
 	}
 }

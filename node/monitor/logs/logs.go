@@ -67,7 +67,11 @@ func ParseQuery(r *http.Request) (q Query, err error) {
 	if q.search, err = admin.ParseSearch(r.URL.Query()); err != nil {
 		return q, err
 	}
-	last := cmp.Or(r.URL.Query().Get("last"), strconv.Itoa(admin.DefaultLastLines))
+	byDefault := admin.DefaultLastLines
+	if !q.search.Since.IsZero() { // the client wants a whole period
+		byDefault = admin.MaxLastLines
+	}
+	last := cmp.Or(r.URL.Query().Get("last"), strconv.Itoa(byDefault))
 	if q.last, err = strconv.Atoi(last); err != nil || q.last < 1 || q.last > admin.MaxLastLines {
 		return q, fmt.Errorf("invalid parameter last=%.40q: expected 1 to %d", last, admin.MaxLastLines)
 	}
