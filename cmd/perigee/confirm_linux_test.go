@@ -147,7 +147,7 @@ func TestDeclinedCommandsNameClusterAndLossAndChangeNothing(t *testing.T) {
 		"preview rm shop cart":                                "data and secrets",
 		"queue purge shop jobs":                               "from queue jobs of shop",
 		"queue purge shop jobs --dead":                        "dead letters from queue jobs",
-		"rm shop":                                             "code and secrets",
+		"rm shop":                                             "code, secrets and logs",
 		"secret rm shop UNUSED":                               "secret UNUSED",
 		"sql erase-history shop main":                         "any earlier time",
 		"sql rm shop main":                                    "cannot be undone",

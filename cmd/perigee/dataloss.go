@@ -30,7 +30,7 @@ var destructiveCommands = map[string]string{
 	"queue purge":          "waiting messages or dead letters",
 	"region add":           "code and replicas on the nodes that a hard rule then excludes",
 	"restore":              "writes after the backup",
-	"rm":                   "a function's code and secrets, and its data later or with --data",
+	"rm":                   "a function's code, secrets and logs, and its data later or with --data",
 	"rollback":             "data that the revision drops or expires",
 	"secret rm":            "a secret's value",
 	"sql drop":             "a database, or that of a tenant",
