@@ -41,7 +41,7 @@ level=INFO line=other
 level=WARN line=two
 level=ERROR line="panic: it broke"
 level=ERROR line=direct·second
-level=ERROR line=forged·[2J··
+level=WARN line=forged·[2J··
 `
 	if out.String() != want {
 		t.Errorf("log:\n%s\nwant:\n%s", &out, want)
