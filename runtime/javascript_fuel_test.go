@@ -209,6 +209,38 @@ func TestRejectionNamesEachLoweredAwait(t *testing.T) {
 	}
 }
 
+func TestLoweredAwaitOnlyAddsFramesToErrors(t *testing.T) {
+	t.Parallel()
+	const script = `import { AsyncLocalStorage } from 'node:async_hooks';
+		async function pass(error) { await Promise.reject(error) }
+		const caught = (error) => pass(error).catch((e) => e);
+		async function check() {
+			const wrong = [], captured = new Error(), read = new Error();
+			Error.captureStackTrace(captured);
+			globalThis.earlier = read.stack;
+			for (const error of [Object.freeze(new Error('frozen')), new DOMException('no'), captured, read]) {
+				if ((await caught(error)) !== error || error.stack.split('at async pass').length !== 2) wrong.push(error.stack);
+			}
+
+			const changed = await caught(new Error('before'));
+			changed.message = 'after';
+			if (!changed.stack.startsWith('Error: after')) wrong.push(changed.stack);
+
+			const own = await caught(Object.assign(new Error(), { stack: 'hidden' }));
+			if (own.stack !== 'hidden') wrong.push(own.stack);
+			return JSON.stringify(wrong);
+		}
+		export default async () => new Response(await new AsyncLocalStorage().run(1, check));`
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "f", javaScriptSpec(t, script, source.Options{AsyncStacks: true})); err != nil {
+		t.Fatal(err)
+	}
+
+	if w, _, err := invoke(t, r, "f", get("/")); err != nil || w.Body.String() != "[]" {
+		t.Errorf("got %v and the wrong stacks %s", err, w.Body)
+	}
+}
+
 func TestShortcutsAgreeWithTheGeneralPaths(t *testing.T) {
 	t.Parallel()
 	spec := productionSpec(t, `export default async (request, { KV }) => {

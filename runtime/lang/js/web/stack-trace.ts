@@ -61,11 +61,19 @@ function setStack(this: object, value: unknown): void {
   Reflect.defineProperty(this, 'stack', { value, writable: true, configurable: true });
 }
 
+/** Holds the lines that appendAwait has for a stack that is not formatted yet. */
+const awaitLines = new WeakMap<object, string>();
+
+function withAwaitLines(error: object, stack: unknown): unknown {
+  const lines = awaitLines.get(error);
+  return lines && typeof stack === 'string' && !stack.includes(lines) ? stack + lines : stack;
+}
+
 /** Defines a stack property that is formatted when it is first read. Most errors are handled without that. */
 function defineLazyStack(target: object, compute: (error: object) => unknown): void {
   Object.defineProperty(target, 'stack', {
     get(this: object) {
-      const stack = compute(this);
+      const stack = withAwaitLines(this, compute(this));
       if (!Object.hasOwn(this, 'constructor')) setStack.call(this, stack); // never on a prototype
       return stack;
     },
@@ -102,16 +110,25 @@ export function namingCaller<T>(promise: Promise<T>, caller = currentCaller()): 
 /** Bounds the stack of an error that many requests await, as that of a cached promise. */
 const maxStackLines = 60;
 
-/** Appends the frame of a rewritten await to an error's stack. It is the second frame of position. It never throws. */
+/**
+ * Appends the frame of a rewritten await to an error's stack. It is the second frame of position. It never throws. It does not
+ * read the stack, because the program may still change the message.
+ */
 export function appendAwait(error: unknown, position: Error): void {
   try {
     if (!(error instanceof EngineError) || Error.stackTraceLimit === 0) return;
-    const { stack } = error;
     const frame = framesOf(engineStack.call(position), 2)[1].replace(/[/<]+@/, '@'); // the generator within a function is f/<
     const line = '\n    at async ' + frameText(frame);
-    if (typeof stack === 'string' && !stack.includes(line) && stack.split('\n').length < maxStackLines) setStack.call(error, stack + line);
+    const extend = (text: string): string => (text.includes(line) || text.split('\n').length >= maxStackLines ? text : text + line);
+
+    const formatted: unknown = Object.getOwnPropertyDescriptor(error, 'stack')?.value;
+    if (typeof formatted !== 'string') {
+      awaitLines.set(error, extend(awaitLines.get(error) ?? ''));
+    } else if (formatted.startsWith(error.name) || formatted.includes('\n    at ')) {
+      setStack.call(error, extend(formatted)); // any other text is the program's own
+    }
   } catch {
-    // The program's own getter or Error.prepareStackTrace has failed, and the rejection must still be delivered.
+    // The program's own getter has failed, and the rejection must still be delivered.
   }
 }
 
