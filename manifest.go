@@ -215,12 +215,13 @@ func TenantsOfNamespace(namespace string) (stored string, ok bool) {
 	return strings.CutPrefix(namespace, tenantNamespacePrefix)
 }
 
-var tenantNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,62}$`)
+// tenantNamePattern matches one label of a host name. Resolvers refuse a label that ends with a hyphen.
+var tenantNamePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
 
 // CheckTenantName returns an error unless a text can be the name of a tenant.
 func CheckTenantName(name string) error {
 	if !tenantNamePattern.MatchString(name) {
-		return fmt.Errorf("invalid tenant name %.80q: use 1 to 63 lower-case letters, digits, - and _, starting with a letter or digit", name)
+		return fmt.Errorf("invalid tenant name %.80q: use 1 to 63 lower-case letters, digits, - and _, starting with a letter or digit and not ending with -", name)
 	}
 	return nil
 }

@@ -52,6 +52,7 @@ func TestBindingOfManyDatabasesChecksNamesAndOptionsBeforeItCalls(t *testing.T) 
 		{"get", `"acme"`, 404, "POST acme.tenants/run", "D1_ERROR: refused"},
 		{"get", `"main.sql.internal/run#"`, 0, "", "invalid name"},
 		{"get", `"Acme"`, 0, "", "invalid name"},
+		{"get", `"acme-"`, 0, "", "invalid name"},
 		{"get", `"acme\n"`, 0, "", "invalid name"},
 		{"get", `"` + strings.Repeat("a", 64) + `"`, 0, "", "invalid name"},
 		{"get", `null`, 0, "", "as a string"},

@@ -24,7 +24,7 @@ const maxNameLength = 63
 //	db, err := sql.Open("perigee", dsn)
 //
 // Its methods accept names from anyone. They return an *Error with the reason "invalid" unless a name has 1 to 63 lower-case
-// letters, digits, - and _, and starts with a letter or digit. The reason for an unknown name is "not_found".
+// letters, digits, - and _, starts with a letter or digit, and does not end with -. The reason for an unknown name is "not_found".
 type Tenants string
 
 // Tenant describes the database of a tenant.
@@ -115,7 +115,7 @@ func jurisdictionQuery(jurisdiction string) string {
 
 // checkName must precede each use of a name in a URL, which the node would otherwise read differently.
 func checkName(name string) error {
-	valid := name != "" && len(name) <= maxNameLength
+	valid := name != "" && len(name) <= maxNameLength && name[len(name)-1] != '-'
 	for i, c := range []byte(name) {
 		isAlphanumeric := ('a' <= c && c <= 'z') || ('0' <= c && c <= '9')
 		valid = valid && (isAlphanumeric || (i > 0 && (c == '-' || c == '_')))
@@ -126,7 +126,7 @@ func checkName(name string) error {
 
 	const misuse = 21 // SQLITE_MISUSE
 	return &Error{
-		Message:      fmt.Sprintf("invalid tenant name %.80q: use 1 to 63 lower-case letters, digits, - and _, starting with a letter or digit", name),
+		Message:      fmt.Sprintf("invalid tenant name %.80q: use 1 to 63 lower-case letters, digits, - and _, starting with a letter or digit and not ending with -", name),
 		Code:         misuse,
 		ExtendedCode: misuse,
 		Reason:       "invalid",

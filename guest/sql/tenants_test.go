@@ -41,7 +41,7 @@ func (h *tenantHost) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestDataSourceSelectsOneTenant(t *testing.T) {
 	for dsn, want := range map[string]string{
 		"tenants/acme":                      "POST http://acme.tenants.sql.internal/run",
-		"tenants/a_1-?jurisdiction=eu":      "POST http://a_1-.tenants.sql.internal/run?jurisdiction=eu",
+		"tenants/a-1_?jurisdiction=eu":      "POST http://a-1_.tenants.sql.internal/run?jurisdiction=eu",
 		"tenants/acme?jurisdiction=e%0Au":   "POST http://acme.tenants.sql.internal/run?jurisdiction=e%0Au",
 		"file:./data/sites/acme.sqlite3":    "POST http://acme.tenants.sql.internal/run",
 		"tenants":                           "(main at app.db, tenants/TENANT)",
@@ -71,7 +71,7 @@ func TestDataSourceSelectsOneTenant(t *testing.T) {
 func TestInvalidNamesOfTenantsAreNotSent(t *testing.T) {
 	const tenants = Tenants("tenants")
 	h, ctx := newTenantHost(t), t.Context()
-	for _, name := range []string{"", "A", "-a", "_a", "a.b", "a/b", "..", "a?mode=ro", "a#", "a\n", "é", strings.Repeat("a", 64)} {
+	for _, name := range []string{"", "A", "-a", "a-", "_a", "a.b", "a/b", "..", "a?mode=ro", "a#", "a\n", "é", strings.Repeat("a", 64)} {
 		_, errOpen := tenants.DataSource(name)
 		_, errCreate := tenants.Create(ctx, name, "")
 		_, errGet := tenants.Get(ctx, name)

@@ -30,7 +30,7 @@ func TestCatalogCreatesListsAndLimitsTenants(t *testing.T) {
 		a.expect("acme", "CREATE TABLE x (n)", "not_found")
 		a.catalog("GET", "/acme", "404 ")
 		a.catalog("DELETE", "/acme", "404 ")
-		for _, name := range []string{"Acme", "-a", "a.b", strings.Repeat("a", 64)} {
+		for _, name := range []string{"Acme", "-a", "a-", "a.b", strings.Repeat("a", 64)} {
 			a.catalog("PUT", "/"+name, "400 ", "invalid tenant name")
 			a.expect(name, "SELECT 1", "invalid: invalid tenant name")
 		}

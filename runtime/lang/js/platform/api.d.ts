@@ -130,7 +130,7 @@ declare namespace Perigee {
     withSession(constraintOrBookmark?: string | null): D1DatabaseSession;
   }
 
-  /** One database for each name. A name has 1 to 63 lower-case letters, digits, "-" and "_", and begins with a letter or digit. */
+  /** One database for each name. A name has 1 to 63 lower-case letters, digits, "-" and "_", begins with a letter or digit, and does not end with "-". */
   interface Databases {
     /** Creates nothing. Its queries fail if the database does not exist, or lacks the given jurisdiction. */
     get(name: string, options?: DatabaseOptions): D1Database;

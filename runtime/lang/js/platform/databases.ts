@@ -10,7 +10,7 @@ import { D1Database } from './d1.ts';
 import { callService } from './node-service.ts';
 
 /** A name becomes part of a host, where any other character could address another database or service. */
-const validName = /^[a-z0-9][a-z0-9_-]{0,62}$/;
+const validName = /^[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9_])?$/;
 
 /** Bounds the memory of a long-lived instance. A handle keeps working after its connection has been forgotten. */
 const maxConnections = 1000;
@@ -76,7 +76,7 @@ class Databases {
   #checkName(method: string, name: string): string {
     if (this.#mayExist(method, name)) return name;
     throw new TypeError(`${this.#binding}.${method}(): invalid name ${JSON.stringify(name.slice(0, 80))}: `
-      + 'use 1 to 63 lower-case letters, digits, "-" and "_", and begin with a letter or digit');
+      + 'use 1 to 63 lower-case letters, digits, "-" and "_", begin with a letter or digit, and do not end with "-"');
   }
 
   /** Refuses what it does not understand, because a jurisdiction that is ignored would let data leave it. */

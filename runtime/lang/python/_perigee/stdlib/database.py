@@ -91,9 +91,9 @@ def find_tenant(database: str, query: dict[str, str]) -> str | None:
         if not (declared := names.get(absolute('/'.join(parts[:end])) + '/')):
             continue
         file = '/'.join(parts[end:])
-        if not (match := re.fullmatch(r'([a-z0-9][a-z0-9_-]{0,62})\.sqlite3', file)):
+        if not (match := re.fullmatch(r'([a-z0-9][a-z0-9_-]{0,62})(?<!-)\.sqlite3', file)):
             raise operational_error(_sqlite3.SQLITE_CANTOPEN, f'invalid file {file[:80]!r} among the databases {declared}: use NAME.sqlite3, '
-                                    'where NAME has 1 to 63 lower-case letters, digits, - and _, and starts with a letter or digit')
+                                    'where NAME has 1 to 63 lower-case letters, digits, - and _, starts with a letter or digit, and does not end with -')
         if query.keys() - {'mode'} or query.get('mode') == 'memory':
             raise operational_error(_sqlite3.SQLITE_CANTOPEN, f'database {declared}/{match[1]} supports no URI parameter but mode=ro or mode=rw')
         return f'{declared}.{match[1]}'
