@@ -204,8 +204,8 @@ func (m *Manifest) HasTenants() bool {
 	return false
 }
 
-// tenantNamespacePrefix has a hyphen, so that no class of a program can begin with it.
-const tenantNamespacePrefix = "sql-"
+// tenantNamespacePrefix has a colon, which a manifest allows neither in the name of a class nor in its key namespace.
+const tenantNamespacePrefix = "sql:"
 
 // TenantNamespace returns the namespace of objects that holds the tenants' databases of a declaration, given its stored name.
 func TenantNamespace(stored string) string { return tenantNamespacePrefix + stored }

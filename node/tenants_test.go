@@ -32,7 +32,7 @@ func TestCommandsKeepTheCatalogOfTenantsConsistent(t *testing.T) {
 		t.Errorf("a statement in the catalog: %v", err)
 	}
 	for _, command := range []string{"delete", "import", "drop"} {
-		_, err := client.Objects(ctx, "POST", []string{"sites", "sql-tenants", command}, url.Values{"object": {"acme"}}, nil)
+		_, err := client.Objects(ctx, "POST", []string{"sites", "sql:tenants", command}, url.Values{"object": {"acme"}}, nil)
 		if err == nil || !strings.Contains(err.Error(), "holds the databases of tenants") {
 			t.Errorf("objects %s: %v", command, err)
 		}

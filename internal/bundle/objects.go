@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 const (
@@ -59,8 +58,6 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		namespace := cmp.Or(class.Namespace, name)
 		if class.Namespace != "" && !objectNamespacePattern.MatchString(namespace) {
 			c.addProblem(key+".namespace", "%s is not a valid namespace: use the name that the class had first", quote(namespace))
-		} else if _, taken := manifest.TenantsIn(m, namespace); taken {
-			c.addProblem(key+".namespace", "%s holds the databases of tenants: give their [sql] table another name", quote(namespace))
 		} else if other := classByNamespace[namespace]; other != "" {
 			c.addProblem(key, "the class %s has the namespace %s too: after a rename, keep only the table of the new name", other, quote(namespace))
 		}

@@ -32,16 +32,25 @@ func TestKeysOfTenantsAreChecked(t *testing.T) {
 	}
 }
 
-func TestClassCannotShareTheNamespaceOfTenants(t *testing.T) {
-	for _, many := range []bool{false, true} {
+func TestNoClassCanHaveANamespaceOfTenants(t *testing.T) {
+	reserved := perigee.TenantNamespace("tenants")
+	for _, c := range []struct {
+		name, namespace string
+		valid           bool
+	}{
+		{"Room", "sql-tenants", true},
+		{"Room", reserved, false},
+		{reserved, "", false},
+	} {
 		var checker manifestChecker
 		checker.checkObjects(&perigee.Manifest{
 			Source:  "worker.js",
-			SQL:     map[string]perigee.Database{"tenants": {Many: many}},
-			Objects: map[string]perigee.ObjectClass{"Room": {Namespace: perigee.TenantNamespace("tenants")}},
+			SQL:     map[string]perigee.Database{"tenants": {Many: true}},
+			Objects: map[string]perigee.ObjectClass{c.name: {Namespace: c.namespace}},
 		})
-		if err := checker.problems.Err(); (err != nil) != many {
-			t.Errorf("with many = %t: %v", many, err)
+		_, isTenants := perigee.TenantsOfNamespace(c.namespace)
+		if err := checker.problems.Err(); (err == nil) != c.valid || (c.valid && isTenants) {
+			t.Errorf("%+v: holds tenants: %t, error: %v", c, isTenants, err)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (c *cluster) createAndEraseTenant(text string) uint64 {
 	copy(page, text)
 	creation := &store.PageChange{Reset: true, Pages: 1, Diff: store.Diff(nil).Append(0, make([]byte, store.PageSize), page)}
 	for _, change := range []*store.PageChange{creation, {Reset: true}} {
-		op := store.Op{Kind: store.OpCommitPages, Bucket: store.ObjectDatabase("sql-tenants", store.ObjectID{}), Pages: change}
+		op := store.Op{Kind: store.OpCommitPages, Bucket: store.ObjectDatabase("sql:tenants", store.ObjectID{}), Pages: change}
 		_, err := c.propose("a", silenceTimeout, command(op))
 		c.must(err)
 	}

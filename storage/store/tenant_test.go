@@ -19,7 +19,7 @@ type tenantWorld struct {
 	deleted bool
 }
 
-func tenantName(number int) string { return ObjectDatabase("sql-tenants", ObjectID{byte(number)}) }
+func tenantName(number int) string { return ObjectDatabase("sql:tenants", ObjectID{byte(number)}) }
 func tenantMark(number int) []byte { return fmt.Appendf(nil, "<%03d>", number) }
 
 func (w *tenantWorld) apply(op Op) (result Result) {
