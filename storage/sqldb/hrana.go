@@ -19,7 +19,13 @@ func isHrana(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/v") || r.URL.Path == "/health"
 }
 
+// jurisdictionKey holds the parameter jurisdiction of a request, which applies to its statements as for POST /run.
+type jurisdictionKey struct{}
+
 func (t *Transport) serveHrana(r *http.Request) *http.Response {
+	if r.URL.RawQuery != "" {
+		r = r.WithContext(context.WithValue(r.Context(), jurisdictionKey{}, r.URL.Query().Get("jurisdiction")))
+	}
 	status, body := t.streams.Serve(r, databaseName(r))
 	return group.Respond(r, status, http.Header{"Content-Type": {"application/json"}}, body)
 }
@@ -63,6 +69,7 @@ func (c *streamConn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.R
 			return &sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "%v", err)}
 		}
 	}
+	request.Jurisdiction, _ = ctx.Value(jurisdictionKey{}).(string)
 	body, err := json.Marshal(request)
 	if len(body) > maxRequestBytes {
 		return &sqlapi.Response{Error: errRequestTooLarge()}

@@ -210,6 +210,22 @@ func TestJurisdictionKeepsRowsOffOtherDisks(t *testing.T) {
 	})
 }
 
+func TestHranaChecksTheJurisdiction(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		a := w.app("fra-1", firstSQL)
+		a.catalog("PUT", "/acme?jurisdiction=eu", "201 ")
+		a.catalog("PUT", "/bell", "201 ")
+
+		const pipeline = `{"requests": [{"type": "execute", "stmt": {"sql": "INSERT INTO t VALUES (1)"}}, {"type": "close"}]}`
+		for name, want := range map[string]string{"acme": `"affected_row_count":1`, "bell": "exists with no jurisdiction"} {
+			if got := a.do("POST", "http://"+name+".tenants.sql.internal/v2/pipeline?jurisdiction=eu", pipeline); !strings.Contains(got, want) {
+				t.Errorf("%s: got %s, want %s", name, got, want)
+			}
+		}
+		a.expect("bell", "SELECT * FROM t", "[]")
+	})
+}
+
 func TestRequestPlacedForAnErasedTenantCannotUseOneWithAJurisdiction(t *testing.T) {
 	withTenants(t, twoContinents, func(w *tenantWorld) {
 		outside, inside := w.app("iad-2", firstSQL), w.app("fra-1", firstSQL)
