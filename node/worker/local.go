@@ -129,6 +129,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	// the gateway's vote for the primary, because the startup may have read something newer.
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest) // a single instance's primary follows its requests
+	if h.rev.Manifest.HasTenants() {
+		defer l.replicator.cfg.SQL.BeginRequest(ctx, fn.Name)()
+	}
 
 	m := &meteredWriter{
 		ResponseWriter: w,

@@ -75,6 +75,7 @@ type Service struct {
 	mu      sync.Mutex          // guards the maps
 	held    map[string]*session // by token; a session is absent while a call uses it
 	watched map[string]*session // by token; the sessions that expect heartbeats
+	placed  map[placedKey]int   // see BeginRequest
 
 	backfills map[backfillKey]*backfill
 }
@@ -82,7 +83,7 @@ type Service struct {
 // New returns a Service, and registers it with the groups. It starts nothing.
 func New(c Config) *Service {
 	c.Pool.ReuseFrom = cmp.Or(c.Pool.ReuseFrom, warmConnections)
-	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}}
+	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}, placed: map[placedKey]int{}}
 	s.kind = &group.Kind{
 		PeerPath:      "/sql",
 		ProcessPath:   "/sql",

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/internal/reqctx/roundtrip"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/objectdb/locality"
@@ -62,7 +61,7 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 
 	attempt := func(p tenant.Place) error {
 		if err := c.checkPlacement(ctx, p); err != nil {
-			r, answered = failure(err), false
+			r, answered = failure(tenant.AsError(err)), false
 			return nil
 		}
 
@@ -103,23 +102,15 @@ func (c *Conn) sendToTenant(ctx context.Context, head callHead, request *sqlapi.
 	return failure(tenant.AsError(err)), false
 }
 
-// checkPlacement refuses a request that a gateway has placed for an erased database of the same name, and so outside the
-// jurisdiction of this one. It also refuses an operator there.
-func (c *Conn) checkPlacement(ctx context.Context, p tenant.Place) *sqlapi.Error {
+// checkPlacement refuses an operator, or a request that was misplaced, outside the jurisdiction of a database.
+func (c *Conn) checkPlacement(ctx context.Context, p tenant.Place) error {
 	if c.tenant.confined {
-		if err := c.service.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction()); err != nil {
-			return tenant.AsError(err)
-		}
+		return c.service.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction())
 	}
-
-	t := c.tenant.tenants
-	if t == nil || p.Jurisdiction == "" || !reqctx.IsPlacedFor(ctx, c.key.Function, t.name+"/"+p.Name) {
-		return nil
+	if t := c.tenant.tenants; t != nil {
+		return t.checkPlacement(ctx, p)
 	}
-	if c.service.cfg.Objects.CheckJurisdiction(p.Ref.Jurisdiction()) == nil {
-		return nil
-	}
-	return sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "the database %s has been created again with the jurisdiction %q, and this request runs outside it: repeat the request in a few seconds", c.tenant.target, p.Jurisdiction)
+	return nil
 }
 
 // routeMigrated is tenant.Service.Route for a call that needs the link's migrations. It sets head.Schema for each attempt, after
@@ -154,6 +145,9 @@ func (t *Tenants) Route(ctx context.Context, name string, attempt func(p tenant.
 	var isOutdated bool
 	link := tenantLink{tenants: t}
 	return link.routeMigrated(ctx, t.service.tenants, t.Target(name, ""), &head, func() bool { return isOutdated }, func(p tenant.Place) (err error) {
+		if err := t.checkPlacement(ctx, p); err != nil {
+			return err
+		}
 		isOutdated, err = attempt(p, head.Schema)
 		return err
 	})

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/reqctx"
 	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
@@ -237,6 +238,14 @@ func TestRequestPlacedForAnErasedTenantCannotUseOneWithAJurisdiction(t *testing.
 		inside.catalog("PUT", "/acme?jurisdiction=eu", "201 ")
 		outside.expect("acme", "INSERT INTO t VALUES (1)", "unavailable: the database tenants/acme has been created again")
 		inside.expect("acme", "SELECT * FROM t", "[]")
+
+		// The calls of a container or a resident instance do not say which request they are for.
+		container, python := w.app("iad-2", firstSQL), w.fileApp("iad-2", firstSQL)
+		end := w.node("iad-2").BeginRequest(reqctx.WithDatabase(t.Context(), sites.Name, "tenants/acme"), sites.Name)
+		container.expect("acme", "INSERT INTO t VALUES (1)", "unavailable: the database tenants/acme has been created again")
+		python.expect("acme", "INSERT INTO t VALUES (1)", "has been created again")
+		end()
+		container.expect("acme", "SELECT * FROM t", "[]")
 	})
 }
 
