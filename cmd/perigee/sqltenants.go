@@ -24,6 +24,9 @@ import (
 const tenantsHelp = "A database with many = true has one database for each tenant. Commands name one as DATABASE/TENANT, such as\n" +
 	"tenants/acme, and connect to a node within its jurisdiction."
 
+// undoCreationTimeout bounds the cleanup after a failed import, which an interrupt does not end.
+const undoCreationTimeout = 30 * time.Second
+
 // databaseIn is database for a known jurisdiction, which may be "".
 func (t *clusterTarget) databaseIn(ctx context.Context, p *admin.UserClient, db sqltool.Database, jurisdiction string) (sqltool.Database, error) {
 	j, err := objectid.ParseJurisdiction(jurisdiction)
@@ -146,8 +149,11 @@ func (t *clusterTarget) addCauses(ctx context.Context, db sqltool.Database, cell
 	}
 }
 
+// createFunc creates a tenant unless it exists. It returns the bookmark of a new one, and otherwise "".
+type createFunc func() (bookmark string, err error)
+
 // newTenantForImport returns the database for an import with --jurisdiction, and the function that creates it if necessary.
-func (t *clusterTarget) newTenantForImport(ctx context.Context, args []string, flag string) (db sqltool.Database, create func() error, err error) {
+func (t *clusterTarget) newTenantForImport(ctx context.Context, args []string, flag string) (db sqltool.Database, create createFunc, err error) {
 	if !sqltool.IsTenant(args[1]) || flag == "" {
 		return db, nil, usageErrorf("--jurisdiction needs a jurisdiction or none, and the database of a tenant, such as tenants/acme")
 	}
@@ -169,7 +175,22 @@ func (t *clusterTarget) newTenantForImport(ctx context.Context, args []string, f
 	}
 
 	db, err = t.databaseIn(ctx, p, db, j.String())
-	return db, func() error { return db.Create(ctx, j.String()) }, err
+	return db, func() (string, error) { return db.CreateUndoably(ctx, j.String()) }, err
+}
+
+// undoCreation erases the new tenant of a failed import if it is still at a bookmark, and says what has become of it. It has its
+// own connection, because the import's may have failed or been interrupted.
+func (t *clusterTarget) undoCreation(ctx context.Context, db sqltool.Database, bookmark string) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoCreationTimeout)
+	defer cancel()
+	db, err := t.database(ctx, db.Function, db.Name)
+	if err == nil {
+		err = db.EraseIfAt(ctx, bookmark)
+	}
+	if err != nil {
+		return fmt.Sprintf("the new tenant may still exist (%v): import it again, or drop it", err)
+	}
+	return "the new tenant was erased again"
 }
 
 // newSQLDrop is newDrop, which also erases a tenant.

@@ -36,7 +36,7 @@ func newSQLImport(t *clusterTarget) *cobra.Command {
 			"  perigee sql import sites tenants/acme acme.sqlite3 --jurisdiction eu",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var db sqltool.Database
-			var create func() error
+			var create createFunc
 			if cmd.Flags().Changed("jurisdiction") {
 				db, create, err = t.newTenantForImport(cmd.Context(), args, jurisdiction)
 			} else if db, err = t.database(cmd.Context(), args[0], args[1]); err == nil {
@@ -55,7 +55,7 @@ func newSQLImport(t *clusterTarget) *cobra.Command {
 }
 
 // importDatabase calls create, unless it is nil, once the source has been checked.
-func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, source, scratch string, create func() error) error {
+func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, source, scratch string, create createFunc) error {
 	path := source
 	if source == "-" {
 		path, source = "", "standard input"
@@ -98,15 +98,16 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 		return err
 	}
 
+	var createdAt string
 	if create != nil {
-		if err := create(); err != nil {
+		if createdAt, err = create(); err != nil {
 			return err
 		}
 	}
 	result, err := db.Import(cmd.Context(), show.StartTransfer("sending the database", info.Size()).Reader(file))
 	show.ClearPending()
-	if err != nil && create != nil {
-		return fmt.Errorf("%w; the tenant exists, and is empty if it is new: import it again, or drop it", err)
+	if err != nil && createdAt != "" {
+		return fmt.Errorf("%w; %s", err, t.undoCreation(cmd.Context(), db, createdAt))
 	} else if err != nil {
 		return err
 	}

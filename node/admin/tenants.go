@@ -6,6 +6,7 @@ import "github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 type Tenant struct {
 	sqlapi.Tenant
 	Site *ObjectSite `json:"site,omitempty"` // only in a list, and absent if the database's cell did not answer
+	New  bool        `json:"new,omitempty"`  // the request has created it
 }
 
 // TenantPage is a part of the tenants of one declaration, sorted by name.

@@ -209,7 +209,7 @@ func (api *SQL) createTenant(r tenantRequest) (any, error) {
 	if created {
 		api.recordTenantCommand(r, admin.ActionSQLCreate)
 	}
-	return admin.Tenant{Tenant: p.Tenant}, err
+	return admin.Tenant{Tenant: p.Tenant, New: created}, err
 }
 
 func (api *SQL) eraseTenant(r tenantRequest) (any, error) {

@@ -2,6 +2,7 @@ package sqltool
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"strings"
@@ -30,13 +31,38 @@ func (d Database) Tenant(ctx context.Context) (admin.Tenant, error) {
 
 // Create creates a tenant's database, unless it exists with that jurisdiction, which may be "".
 func (d Database) Create(ctx context.Context, jurisdiction string) error {
-	_, err := d.call[admin.Tenant](ctx, http.MethodPost, "create", url.Values{"jurisdiction": {jurisdiction}}, nil)
+	_, err := d.create(ctx, jurisdiction)
 	return err
+}
+
+// CreateUndoably is Create. If the database is new, it returns the bookmark for EraseIfAt, and otherwise "".
+func (d Database) CreateUndoably(ctx context.Context, jurisdiction string) (bookmark string, err error) {
+	if tenant, err := d.create(ctx, jurisdiction); err != nil || !tenant.New {
+		return "", err
+	}
+	return d.Bookmark(ctx, "")
+}
+
+func (d Database) create(ctx context.Context, jurisdiction string) (admin.Tenant, error) {
+	return d.call[admin.Tenant](ctx, http.MethodPost, "create", url.Values{"jurisdiction": {jurisdiction}}, nil)
 }
 
 // Erase deletes a tenant's database with its history, and reports who still has it.
 func (d Database) Erase(ctx context.Context) (admin.Erasure, error) {
 	return d.call[admin.Erasure](ctx, http.MethodPost, "erase", nil, nil)
+}
+
+// EraseIfAt erases a tenant unless it has changed since a bookmark. The check and the erasure are two requests.
+func (d Database) EraseIfAt(ctx context.Context, bookmark string) error {
+	current, err := d.Bookmark(ctx, "")
+	if err != nil {
+		return err
+	}
+	if current != bookmark {
+		return errors.New("something has written to it")
+	}
+	_, err = d.Erase(ctx)
+	return err
 }
 
 // Erasure repeats the report of Erase.
