@@ -79,3 +79,26 @@ func TestBindingOfManyDatabasesChecksNamesAndOptionsBeforeItCalls(t *testing.T) 
 		}
 	}
 }
+
+// Rows in the snapshot would outlive the erasure of their tenant.
+func TestStartupCannotReadTheDatabaseOfATenant(t *testing.T) {
+	spec := javaScriptSpec(t, `const read = () => fetch('http://acme.tenants.sql.internal/run', { method: 'POST', body: '{}' })
+			.then((response) => response.text(), () => 'refused');
+		const atTopLevel = await read();
+		let inWarmUp = 'refused';
+		export default async (request) => {
+			if (request.url.endsWith('/warm')) inWarmUp = await read();
+			return new Response([atTopLevel, inWarmUp, await read()].join());
+		}`, source.Options{Warm: []string{"/warm"}})
+	spec.Outbound = roundTripperFunc(func(*http.Request) (*http.Response, error) {
+		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: 4, Body: io.NopCloser(strings.NewReader("rows"))}, nil
+	})
+
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+	if w, _, err := invoke(t, r, "js", get("/")); err != nil || w.Body.String() != "refused,refused,rows" {
+		t.Errorf("got %q, %v; want rows only in the request", w.Body, err)
+	}
+}
