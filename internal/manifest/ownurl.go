@@ -19,9 +19,12 @@ func OwnURL(m *perigee.Manifest, v *perigee.View) string {
 		return "http://" + m.Name + ".internal"
 	}
 
-	route := AddressRoute(m)
-	host := cmp.Or(RoutedSampleHost(v.Desired, route.Host), m.Name+"."+v.Desired.Domain)
-	return "https://" + host + PublicPort(v.Observed) + strings.TrimSuffix(route.Path, "/")
+	return "https://" + OwnHost(m, v.Desired) + PublicPort(v.Observed) + strings.TrimSuffix(AddressRoute(m).Path, "/")
+}
+
+// OwnHost returns the host in the address of a public function.
+func OwnHost(m *perigee.Manifest, d *perigee.Desired) string {
+	return cmp.Or(RoutedSampleHost(d, AddressRoute(m).Host), m.Name+"."+d.Domain)
 }
 
 // AddressRoute returns the route that gives a function its address. It is the first, but one that names its host comes

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/display"
+	"github.com/perigee-edge/perigee/internal/manifest"
 )
 
 // Info holds the addresses of a session.
@@ -95,7 +96,8 @@ func (d *session) exampleCurlCommand() string {
 			continue
 		}
 		for _, r := range fn.Routes(m.View().Desired.Domain) {
-			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:%s https://%s:%s%s", d.caFile, r.Host, port, d.Address.localIP(), r.Host, port, r.Path)
+			host := manifest.RoutedSampleHost(m.View().Desired, r.Host)
+			return fmt.Sprintf("curl -i --cacert %s --resolve %s:%s:%s https://%s:%s%s", d.caFile, host, port, d.Address.localIP(), host, port, r.Path)
 		}
 	}
 	return ""

@@ -109,15 +109,22 @@ func (f *functionProxy) setDeployResult(err error) {
 	}
 }
 
-// routeHostFor returns the host to which the proxy sends a request for a local one. LABEL.localhost stands in for the
-// function's wildcard route.
-func routeHostFor(d *perigee.Desired, routes []perigee.Route, local string) string {
-	label, isSubdomain := strings.CutSuffix(strings.ToLower((&url.URL{Host: local}).Hostname()), ".localhost")
-	wildcard := slices.IndexFunc(routes, func(r perigee.Route) bool { return manifest.IsWildcard(r.Host) })
-	if isSubdomain && wildcard >= 0 && perigee.CheckLabel(label) == nil {
+// routeHostFor returns the host to which the proxy sends a local request. LABEL.localhost stands in for the function's
+// wildcard route. Other hosts lead to the function's own address, or to its first route if the path is not served there.
+// A function that is shown the route's host is promised that of the first.
+func routeHostFor(d *perigee.Desired, fn *perigee.Function, r *http.Request, showsRouteHost bool) string {
+	routes := fn.Live.Manifest.Routes
+	local := strings.ToLower((&url.URL{Host: r.Host}).Hostname())
+	label, isSubdomain := strings.CutSuffix(local, ".localhost")
+	wildcard := slices.IndexFunc(routes, func(r perigee.Route) bool { return manifest.IsWildcard(r.Host) && r.Redirect == "" })
+	if isSubdomain && d.Lookup(local, r.URL.Path) != fn && wildcard >= 0 && perigee.CheckLabel(label) == nil {
 		return strings.Replace(routes[wildcard].Host, "*", label, 1)
 	}
-	return manifest.RoutedSampleHost(d, routes[0].Host)
+
+	if own := manifest.OwnHost(&fn.Live.Manifest, d); !showsRouteHost && d.Lookup(own, r.URL.Path) == fn {
+		return own
+	}
+	return manifest.RoutedSampleHost(d, fn.Routes(d.Domain)[0].Host)
 }
 
 // receiptIDPattern matches the request ID in a receipt.
@@ -138,15 +145,14 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeErrorPage(w, r, "the first deploy has not finished: try again in a moment")
 		return
 	}
-	routes := fn.Routes(m.View().Desired.Domain)
-	if len(routes) == 0 {
+	if len(fn.Routes(m.View().Desired.Domain)) == 0 {
 		writeErrorPage(w, r, "the function has no route")
 		return
 	}
 	pages := source.IsPython(fn.Live.Manifest.Source) // Python frameworks hide exceptions behind generic error pages
-	host := routeHostFor(m.View().Desired, routes, r.Host)
-	local, public := "http://"+r.Host, "https://"+host
 	showsRouteHost := f.showsRouteHost.Load()
+	host := routeHostFor(m.View().Desired, fn, r, showsRouteHost)
+	local, public := "http://"+r.Host, "https://"+host
 	var isUploaded atomic.Bool
 	trace := &httptrace.ClientTrace{WroteRequest: func(info httptrace.WroteRequestInfo) { isUploaded.Store(info.Err == nil) }}
 	proxy := httputil.ReverseProxy{
