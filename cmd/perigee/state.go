@@ -165,6 +165,9 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.UserClient, m *p
 		case store.Owner != "":
 			fmt.Fprintf(w, "[%s]: belongs to %s\n", store.Key(), store.Owner)
 		case !ok || store.Deleted:
+		case k.Many:
+			total := sumTenants(k, s.Objects)
+			fmt.Fprintf(w, "[%s]: %s, %s\n", store.Key(), display.Plural(*total.Tenants, "tenant"), display.Size(perigee.Bytes(total.Bytes)))
 		case store.Kind == manifest.Objects:
 			fmt.Fprintf(w, "[%s]: %s, %s, %s\n", store.Key(), display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
 		case k.Role == kv.KeptPrimary:
