@@ -104,6 +104,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 	probeResult = d.withWarning(probeResult, fn.Live.ID, pageWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, randomWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, memoryWarning)
+	probeResult = d.withWarning(probeResult, fn.Live.ID, d.editedMigrationsWarning(fn.Live))
 	return d.withWarning(probeResult, fn.Live.ID, d.cfg.Worker.StartWarning(fn.Live.ID)), nil
 }
 
