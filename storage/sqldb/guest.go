@@ -142,7 +142,8 @@ func (t *Transport) serve(r *http.Request) *reply {
 	traits := request.Traits()
 	if owner.tenants == nil {
 		request.Request.Replica = t.mayReadLocally(ctx, name, &request, traits)
-	} else if r.URL.RawQuery != "" {
+	}
+	if r.URL.RawQuery != "" {
 		request.Jurisdiction = r.URL.Query().Get("jurisdiction")
 	}
 	return t.runObserved(ctx, conn.Conn, &request.Request, traits, body, began)
@@ -162,6 +163,9 @@ func errRequestTooLarge() *sqlapi.Error {
 // runObserved runs a call, and reports it to the trace and the metrics.
 func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi.Request, traits sqlapi.Traits, body []byte, began time.Time) *reply {
 	s, owner := t.service, conn.key
+	if request.Jurisdiction != "" && conn.tenant == nil {
+		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "only the database of a tenant has a jurisdiction: confine this one with the function's residency"))
+	}
 
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
 	needsPrimary := !request.Replica || traits.Writes || owner.Function != t.manifest.Name

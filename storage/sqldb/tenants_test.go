@@ -24,6 +24,20 @@ import (
 	"github.com/perigee-edge/perigee/storage/sqldb/tenant"
 )
 
+func TestOrdinaryDatabaseRefusesAJurisdiction(t *testing.T) {
+	withTenants(t, oneNode, func(w *tenantWorld) {
+		a := w.app("iad-1", firstSQL)
+		for path, body := range map[string]string{
+			"/run":         `{"statements": [{"sql": "SELECT 1"}]}`,
+			"/v2/pipeline": `{"requests": [{"type": "execute", "stmt": {"sql": "SELECT 1"}}, {"type": "close"}]}`,
+		} {
+			if got := a.do("POST", "http://main.sql.internal"+path+"?jurisdiction=eu", body); !strings.Contains(got, "only the database of a tenant") {
+				w.t.Errorf("%s: %s", path, got)
+			}
+		}
+	})
+}
+
 func TestCatalogCreatesListsAndLimitsTenants(t *testing.T) {
 	withTenants(t, oneNode, func(w *tenantWorld) {
 		a := w.app("iad-1", firstSQL)
