@@ -221,7 +221,7 @@ func TestRollbackIsCheckedWithChangedSecrets(t *testing.T) {
 	write(t, filepath.Join(dir, "app.js"), pickyScript)
 	s.expect(0, "secret set pay KEY --dir "+dir, "old")
 	s.expect(0, "deploy "+dir, "")
-	s.expect(1, "secret set pay KEY", "another-format", `bad key \[value of KEY\]`, "!another-format")
+	s.expect(1, "secret set pay KEY", "another-format", `bad key \[secret KEY\]`, "!another-format")
 
 	s.expect(0, "deploy --rollout all "+s.project("pay", "secrets = ['KEY']"), "")
 	s.expect(0, "secret set pay KEY", "another-format")
