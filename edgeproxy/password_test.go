@@ -68,6 +68,9 @@ func newProtectedSite(t *testing.T, edit func(*perigee.Manifest)) *protectedSite
 		cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
 			return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Replicas: []perigee.NodeID{"fra-1"}})
 		}
+		cfg.LocateDatabase = func(context.Context, *perigee.Manifest, string) (DatabaseLocation, error) {
+			return DatabaseLocation{Region: "fra", Within: "eu27"}, nil
+		}
 		cfg.Messages = func(_ *http.Request, _, queue string) *http.Response {
 			if queue != "with-key" {
 				return nil
@@ -130,6 +133,9 @@ func TestNoRoutingStepServesWithoutThePassword(t *testing.T) {
 		{name: "cached page outside the pin", path: "/", step: stepCache, edit: func(m *perigee.Manifest) { pinned(m); cached(m) }, isKept: true},
 		{name: "cached page at a webhook's path", path: "/hook", step: stepCache, edit: cached}, // the webhook invalidates it
 		{name: "single instance", path: "/", step: stepSingleInstance, edit: func(m *perigee.Manifest) { m.Isolation = "single" }},
+		{name: "beside a database", path: "/teams/acme", step: stepDatabase, edit: func(m *perigee.Manifest) {
+			m.SQL = map[string]perigee.Database{"tenants": {Many: true, RouteBy: "/teams/*"}}
+		}},
 		{name: "remembered replay", path: "/eu/page", step: stepKnownReplay},
 		{name: "local", path: "/", step: stepRanking},
 		{name: "forwarded", path: "/", step: stepRanking, edit: pinned},

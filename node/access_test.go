@@ -129,6 +129,12 @@ var adminRoutes = []struct {
 	{route: "POST /v1/sql/{function}/{database}/restore", request: "POST /v1/sql/shop/main/restore?at=2001-01-01T00:00:00Z", needs: deployKey, status: 409, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/erase-history", needs: deployKey, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/delete", needs: deployKey, status: 409, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/create", request: "POST /v1/sql/shop/tenants%2F" + private + "/create", needs: deployKey, reads: true, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/tenant", request: "GET /v1/sql/shop/tenants%2F" + private + "/tenant", needs: deployKey, reads: true, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/tenants", request: "GET /v1/sql/shop/tenants/tenants", needs: deployKey, reads: true, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/progress", request: "GET /v1/sql/shop/tenants/progress", needs: deployKey, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/erase", request: "POST /v1/sql/shop/tenants%2Fnone/erase", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/erasure", request: "GET /v1/sql/shop/tenants%2Fnone/erasure", needs: deployKey, resident: true},
 	{route: "GET /v1/objects/{function}", needs: deployKey, resident: true},
 	{route: "GET /v1/objects/{function}/{class}", needs: deployKey, status: 404, resident: true},
 	{route: "GET /v1/objects/{function}/{class}/info", needs: deployKey, status: 404, resident: true},
@@ -288,6 +294,8 @@ on = [{ cron = "0 0 1 1 *", path = "/yearly" }, { queue = "mail", path = "/mail"
 [blob.files]
 store = "s3:unused" # a development cluster keeps it on the nodes
 [sql.main]
+[sql.tenants]
+many = true
 `, sha256.Sum256(nil)), string(talker(private))))
 	served(t, f, "shop", private)
 	var bucket string
