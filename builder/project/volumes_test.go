@@ -49,5 +49,5 @@ func TestProgramWithVolumeIsRefused(t *testing.T) {
 func TestMissingMigrationsDirIsRefused(t *testing.T) {
 	project := wranglerProject(`"name": "a", "d1_databases": [{"binding": "DB", "database_name": "main", "migrations_dir": "db"}]`)
 	expectPacked(t, project, "refused", "the migrations_dir of DB, db, does not exist")
-	expectPacked(t, project.with(files{"db/1.sql": ""}), "!does not exist")
+	expectPacked(t, project.with(files{"db/1.sql": ""}), `"migrations":"db"`, "!migrations_dir")
 }
