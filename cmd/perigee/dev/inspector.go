@@ -47,6 +47,7 @@ type inspectorTarget struct {
 	revision perigee.RevisionID
 	isLive   context.Context // is canceled when another revision or debugger takes over
 	retire   context.CancelFunc
+	attached *sync.Mutex // is held from before a debugger's connection to the process until after its closing handshake
 }
 
 // openInspector chooses the functions that run on V8, and opens the port. It ignores --listen, because a debugger can run any code.
@@ -117,7 +118,7 @@ func (in *inspector) setRevision(function string, revision perigee.RevisionID) {
 	}
 
 	isLive, retire := context.WithCancel(context.Background())
-	in.targets[function] = inspectorTarget{revision, isLive, retire}
+	in.targets[function] = inspectorTarget{revision, isLive, retire, new(sync.Mutex)}
 }
 
 // takeOver disconnects a function's debugger. workerd accepts only one, and while it is paused, leaves the next one waiting.
@@ -200,6 +201,9 @@ func writeJSON(w http.ResponseWriter, v any) {
 // attach connects a debugger to a revision's process for as long as that revision is live. It relays messages instead of bytes,
 // because a paused workerd resumes only after a closing handshake, and hangs if its connection just ends.
 func (in *inspector) attach(w http.ResponseWriter, r *http.Request, target inspectorTarget) {
+	target.attached.Lock()
+	defer target.attached.Unlock()
+
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return in.node.DialInspector(ctx, target.revision)
 	}
