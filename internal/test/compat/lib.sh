@@ -124,5 +124,6 @@ until_ok() {
 	until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $till ] || return 1; sleep 0.5; done
 }
 
-# get NODE HOST PATH sends an HTTPS request without verifying the certificate.
-get() { curl -sk -m 20 --resolve "$2:8443:$NET.$1" "https://$2:8443$3"; }
+# get NODE HOST PATH sends an HTTPS request without verifying the certificate. env.wasm answers with its environment, and
+# PERIGEE_URL is left out because it comes from the node, not from stored data.
+get() { curl -sk -m 20 --resolve "$2:8443:$NET.$1" "https://$2:8443$3" | sed -z '/^PERIGEE_URL=/d'; }
