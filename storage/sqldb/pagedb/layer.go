@@ -22,7 +22,7 @@ type layer struct {
 	floor uint32 // pages from here on were cut off, and are zero unless they are in pages
 
 	noHistory    bool // see store.PageChange.NoHistory
-	keepsHistory bool // it replaces the contents of an object, which must not start anew
+	keepsHistory bool // it replaces the contents of an object, which must not start again
 
 	// These are for a Durable Object.
 	alarm *store.Alarm // nil if the transaction leaves it alone

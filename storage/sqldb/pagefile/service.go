@@ -4,7 +4,7 @@
 // At the primary, a File calls package pagedb directly. Elsewhere, and in the other process of an upgrade, it uses one
 // stream to the primary (protocol.go) and the node's cache of pages (cache.go). The primary runs one goroutine for each
 // stream, which ends with it. With local reads, a reader uses this node's copy instead (localreads.go). The database of a
-// tenant is found anew for each stream (tenant.go).
+// tenant is looked up for each stream (tenant.go).
 package pagefile
 
 import (
