@@ -221,7 +221,7 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
 				Action:   action,
 				Function: c.Function,
-				Target:   c.Database,
+				Target:   nameInHistory(c.Database),
 				Detail:   history.Printable(c.At),
 			})
 		}
@@ -275,7 +275,7 @@ func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{
 				Action:   admin.ActionSQLMigrate,
 				Function: function,
-				Target:   database,
+				Target:   nameInHistory(database),
 				Detail:   history.Printable(diagnosis.Abbreviate(report.Applied)),
 			})
 		}

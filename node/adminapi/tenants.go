@@ -233,7 +233,15 @@ func (api *SQL) checkErasure(r tenantRequest) (any, error) {
 }
 
 func (api *SQL) recordTenantCommand(r tenantRequest, action admin.Action) {
-	api.Changes.RecordStateCommand(access.CallerKey(r.Request), admin.Change{Action: action, Function: r.target.Function, Target: r.target.String()})
+	api.Changes.RecordStateCommand(access.CallerKey(r.Request), admin.Change{Action: action, Function: r.target.Function, Target: nameInHistory(r.target.String())})
+}
+
+// nameInHistory leaves a tenant's name out. The history reaches nodes outside the function's residency, and outlasts an erasure.
+func nameInHistory(database string) string {
+	if declared, _, isTenant := strings.Cut(database, "/"); isTenant {
+		return declared + "/TENANT"
+	}
+	return database
 }
 
 func (api *SQL) listMigrationProgress(r tenantRequest) (any, error) {
