@@ -79,7 +79,7 @@ type requestMeta struct {
 	loggedIn     bool           // the gateway has checked the function's password
 	replayedFrom perigee.Region // where the function asked for a replay; "" if it has not
 	database     string         // the database for which the node was chosen, such as tenants/acme; "" = none
-	located      bool           // that database exists
+	located      bool           // the database exists
 	jurisdiction string         // the group of regions to which that database confines the request; "" = none
 	subdomain    string         // see Desired.CutSubdomain; a worker derives it from the host
 }

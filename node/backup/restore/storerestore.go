@@ -39,7 +39,8 @@ func SelectStore(m *perigee.Manifest, selector string) (o StoreOptions, err erro
 	}
 	var matches []string
 	for _, s := range manifest.Stores(m) {
-		if s.Name != name || s.Kind == manifest.Objects || (qualified && s.Kind.Table != table) || (namesTenant && s.Kind.Listed != perigee.KindSQL) {
+		isOtherKind := (qualified && s.Kind.Table != table) || (namesTenant && s.Kind.Listed != perigee.KindSQL)
+		if s.Name != name || s.Kind == manifest.Objects || isOtherKind {
 			continue
 		}
 		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored, Tenant: tenant}

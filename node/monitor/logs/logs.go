@@ -284,7 +284,7 @@ func (l *Logs) mergedLogs(ctx context.Context, q Query, only perigee.NodeID) []a
 
 // logMerger merges the events of several nodes in time order.
 type logMerger struct {
-	limit              int // of lines; older ones are dropped
+	limit              int // the most lines to keep; older ones are dropped
 	lines              []admin.LogEvent
 	missingLineNotices []admin.LogEvent
 	droppedLines       uint64 // lines dropped because of the limit

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	maxRecentRequests = 5000 // of all functions together
+	maxRecentRequests = 5000 // the limit covers all functions together
 
 	// On a busy gateway, those cover only seconds. The failed and slow ones among them then move to a list of their own,
 	// for the case that the archive is off or has no room.
