@@ -2,8 +2,8 @@
 
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
-WORKERD     := workerd@1.20261229.1
-WRANGLER    := wrangler@4.177.0
+WORKERD     := workerd@1.20270101.1
+WRANGLER    := wrangler@4.178.0
 MINIFLARE   := miniflare@4.20260426.0
 HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0 drizzle-orm@0.45.4
 YJS         := yjs@13.6.33

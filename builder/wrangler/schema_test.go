@@ -20,7 +20,7 @@ import (
 var update = flag.Bool("update", false, "download the pinned Wrangler, and rewrite "+schemaKeysFile)
 
 const (
-	pinnedWrangler = "wrangler@4.177.0"
+	pinnedWrangler = "wrangler@4.178.0"
 	schemaKeysFile = "testdata/schema-keys.txt"
 )
 

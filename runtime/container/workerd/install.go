@@ -22,7 +22,7 @@ import (
 
 const (
 	// PinnedVersion is the version of workerd with which this release is tested.
-	PinnedVersion = "1.20261229.1"
+	PinnedVersion = "1.20270101.1"
 
 	// DefaultRegistry is where the makers of workerd publish it.
 	DefaultRegistry = "https://registry.npmjs.org"
@@ -33,10 +33,10 @@ const (
 
 // pinnedPackages has the output of `npm view @cloudflare/NAME@VERSION dist.integrity` for each system.
 var pinnedPackages = map[string]Package{
-	"linux/amd64":  {"workerd-linux-64", PinnedVersion, "sha512-Di3nZ2r1RhSyEeYjOapEU/cWH0GzyNxqjBPJWOnL9sBkmmitHKJB+oEcB0FAIz3Wmm+tBywm2iNFy23OziG/NA=="},
-	"linux/arm64":  {"workerd-linux-arm64", PinnedVersion, "sha512-lAYIEOLyw8ziLLf6SLlRBUD3biZUOukAl3dZUhPakYKSEyV4GRI3SSk7HTq3X5EulzKinW733OFj07HGyCJXrA=="},
-	"darwin/amd64": {"workerd-darwin-64", PinnedVersion, "sha512-mz5My973YuV2WOwbGlbWrKibGvDH6F65FWvF3VtCEKTJq8cjsPBUj2YZuyG4q/mD9AZsXJDLBZLRBBRyugqgOA=="},
-	"darwin/arm64": {"workerd-darwin-arm64", PinnedVersion, "sha512-qmB2NurL7/3CyN3KfWPTZrxVpb9LFiC58CsPEaM8DRui17j2X+9BOoV6ZcZWA0Z4XyLq6FLMK2ZyxgbGnoXloA=="},
+	"linux/amd64":  {"workerd-linux-64", PinnedVersion, "sha512-eaGzrwrSu5cyheX8LfOhHhEXX987i5PsKqj6U1jALPylwmZ65ThG4YakxLTSHLPAcJQsDE+cTiQWcg4k5zoyOA=="},
+	"linux/arm64":  {"workerd-linux-arm64", PinnedVersion, "sha512-Q9BqrZI2yUSMaTOaeajsrh8KRaCQ8lMxdOp24ITfE5LLotx+dgW8VQXhk/Yd+EgRdEtSfbwVeIOMxDwWWBg1ew=="},
+	"darwin/amd64": {"workerd-darwin-64", PinnedVersion, "sha512-gBDU9Ykt2k+9AW8OWewBI4vzk2Ju96vywMIWlttfZFHfn696GjNUvT3fh1/bsmFMotiGrrVxn/uLElkoP8zvYQ=="},
+	"darwin/arm64": {"workerd-darwin-arm64", PinnedVersion, "sha512-f+zMeWC0FcMXL8fegpVkyAoCs5h/klfjpM2XVmOlNtXZ7GACqJWrA4jFji7o6JgHWTdaPpIWmOejWRpho10ATw=="},
 }
 
 // Package is an npm package with workerd for one system.
