@@ -40,7 +40,8 @@ var missingAPIPattern = regexp.MustCompile(`\b(TypeError|ReferenceError)\b|not s
 // RuntimeOffer returns the lines that suggest another runtime after a failure with this text, or "". Only a missing API gets
 // them: a program that throws its own error, as for a missing secret, would throw it there too.
 func (p *Project) RuntimeOffer(failure string) string {
-	nodeHasAdvised := strings.Contains(failure, "; to run it ")
+	// The node's advice of a container is repeated, because a log has it on one line, which is no valid TOML.
+	nodeHasAdvised := strings.Contains(failure, "; to run it on V8")
 	if nodeHasAdvised || p.Manifest.Container != nil || source.CheckInstalled(p.realDir) != nil {
 		return ""
 	}

@@ -30,6 +30,8 @@ func TestFailedStartNamesTheRuntimeThatFits(t *testing.T) {
 		"a Worker with threads": {files{"index.js": worker}, threads, noContainerLines},
 		"a Worker on V8":        {files{"index.js": worker, "perigee.toml": "runtime = 'v8'"}, typeError, ""},
 		"a server":              {files{"index.js": listeningServer}, typeError, nodeLine},
+		"advice in the log":     {files{"index.js": listeningServer}, threads + "; to run it in a container, put a; b", "\n    " + nodeLine + "\n"},
+		"advice of V8":          {files{"index.js": worker}, typeError + "; to run it on V8, set runtime", ""},
 		"a missing secret":      {files{"index.js": listeningServer}, "Error: SHOP_KEY is missing", ""},
 		"a server error":        {files{"index.js": worker}, "GET https://shop.localhost/: 503", ""},
 		"a server with keys":    {files{"index.js": listeningServer, "perigee.toml": "source = 'index.js'"}, typeError, "remove source, and put"},
