@@ -29,7 +29,7 @@ var (
 		repository: "node",
 		tool:       "node",
 		files:      []string{".node-version", ".nvmrc"},
-		majors:     []uint64{24, 22, 20, 18, 16, 14, 12, 10, 8, 26, 25, 23, 21, 19, 17}, // releases with long-term support first
+		majors:     []uint64{26, 24, 22, 20, 18, 16, 14, 12, 10, 8, 25, 23, 21, 19, 17}, // releases with long-term support first
 	}
 	bunImage = baseImage{repository: "oven/bun", tool: "bun", files: []string{".bun-version"}, majors: []uint64{1}}
 )
