@@ -1,5 +1,5 @@
 module example.com/countdown
 
-go 1.24
+go 1.26
 
-require github.com/aws/aws-lambda-go v1.49.0
+require github.com/aws/aws-lambda-go v1.55.1

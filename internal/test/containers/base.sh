@@ -1,9 +1,9 @@
 #!/bin/bash
 # Builds a base image for tests from Debian and conda-forge packages, and prints the directory of its OCI layout.
 #
-#   base.sh debian|node|python|python313|java|ruby|dotnet|powershell
+#   base.sh debian|node|node26|python|python313|python315|java|ruby|dotnet|powershell
 #
-# It needs Debian with current package lists, and micromamba for node, python313, dotnet and powershell. It needs neither
+# It needs Debian with current package lists, and micromamba for all but debian, python and ruby. It needs neither
 # root nor Docker. Images are kept in $PERIGEE_IMAGES (default ~/.cache/perigee-images), and rebuilt when their recipe changes.
 # NAME.root has the files of an image's top layer.
 set -euo pipefail
@@ -18,8 +18,13 @@ recipe_debian() {
 	cat "$root"/usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
 }
 
+# This is the version that a refused deploy suggests, and that of the benchmarks.
 recipe_node() {
 	conda nodejs=24.16.0
+}
+
+recipe_node26() {
+	conda 'nodejs=26.*'
 }
 
 recipe_python() {
@@ -32,10 +37,13 @@ recipe_python313() {
 	conda 'python=3.13.*'
 }
 
+recipe_python315() {
+	conda 'python=3.15.*'
+}
+
 recipe_java() {
-	debs default-jre-headless
-	mkdir -p "$root/usr/bin"
-	ln -s ../lib/jvm/default-java/bin/java "$root/usr/bin/java"
+	conda 'openjdk=25.*'
+	rm -rf "$root"/opt/conda/lib/jvm/{jmods,lib/src.zip}
 }
 
 recipe_ruby() {
@@ -103,7 +111,7 @@ pack() {
 
 name=${1:-}
 if ! declare -F "recipe_$name" >/dev/null; then
-	echo "usage: $0 debian|node|python|python313|java|ruby|dotnet|powershell" >&2
+	echo "usage: $0 debian|node|node26|python|python313|python315|java|ruby|dotnet|powershell" >&2
 	exit 2
 fi
 cache=$(realpath -m "${PERIGEE_IMAGES:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-images}")

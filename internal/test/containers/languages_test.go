@@ -15,8 +15,8 @@ func TestEveryLanguageAnswersThroughGatewayInAnotherRegion(t *testing.T) {
 		name, base, path, want string
 		more                   func(app)
 	}{
-		{"node", "node", "/?color=teal", "\x89PNG", nil},
-		{"python", "python", "/?y=1,3,5", `{"slope": 2.0, "intercept": 1.0}`, checkPythonClient},
+		{"node", "node26", "/?color=teal", "\x89PNG", nil},
+		{"python", "python315", "/?y=1,3,5", `{"slope": 2.0, "intercept": 1.0}`, checkPythonClient},
 		{"java", "java", "/primes/1000", "1009\n", checkJavaClient},
 		{"go", "debian", "/?from=4", "4\n3\n2\n1\n", checkGoClient},
 		{"ruby", "ruby", "/?name=Zo%C3%AB", "Hello, Zoë, from Ruby in wdc\n", nil},
