@@ -6,6 +6,7 @@
   <properties>
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <!-- Later releases need WebAssembly garbage collection, and have no target for WASI. -->
     <teavm.version>0.13.1</teavm.version>
   </properties>
   <dependencies>
