@@ -51,7 +51,7 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
 func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (probeResult *admin.DeployEvent, err error) {
-	var migrations, pageWarning, randomWarning, memoryWarning string
+	var migrations, editWarning, pageWarning, randomWarning, memoryWarning string
 	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
 	err = d.withPendingDeploy(fn, func() (err error) {
 		began := time.Now()
@@ -68,6 +68,9 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 			return err
 		}
 
+		if editWarning, err = d.checkEditedMigrations(ctx, fn.Live); err != nil {
+			return err
+		}
 		if migrations, err = d.applyMigrations(ctx, fn); err != nil {
 			return err
 		}
@@ -104,7 +107,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 	probeResult = d.withWarning(probeResult, fn.Live.ID, pageWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, randomWarning)
 	probeResult = d.withWarning(probeResult, fn.Live.ID, memoryWarning)
-	probeResult = d.withWarning(probeResult, fn.Live.ID, d.editedMigrationsWarning(fn.Live))
+	probeResult = d.withWarning(probeResult, fn.Live.ID, editWarning)
 	return d.withWarning(probeResult, fn.Live.ID, d.cfg.Worker.StartWarning(fn.Live.ID)), nil
 }
 

@@ -133,8 +133,9 @@ type migrator struct {
 	isBehind           bool // migrations are known to be pending
 	rollsBack          bool // the migrations are only tried, in a catalog
 
-	schema uint64          // the pagedb.File.Schema that the latest query has seen
-	locked databaseVersion // on which the transaction has begun
+	schema uint64            // the pagedb.File.Schema that the latest query has seen
+	locked databaseVersion   // on which the transaction has begun
+	tried  map[string]string // the definitions that were rolled back
 }
 
 func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
@@ -189,7 +190,9 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
 	if m.rollsBack {
-		_, err := m.query("ROLLBACK")
+		if m.tried, err = m.definitions(); err == nil {
+			_, err = m.query("ROLLBACK")
+		}
 		return report, err
 	}
 	if _, err := m.query("COMMIT"); err != nil {

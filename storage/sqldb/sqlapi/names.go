@@ -13,6 +13,19 @@ func Unquote(identifier string) string {
 	return identifier
 }
 
+// Normalize returns a text that is equal for statements that differ only in comments, spaces, the quoting of names, and the case of
+// anything but strings.
+func Normalize(sql string) string {
+	var words []string
+	for token := range tokens(sql) {
+		if token[0] != '\'' {
+			token = strings.ToLower(Unquote(token))
+		}
+		words = append(words, token)
+	}
+	return strings.Join(words, "\x00")
+}
+
 // Mentions is the set of words in some SQL that may name a table that it changes. It may have too many, but lacks none.
 type Mentions map[string]bool
 
