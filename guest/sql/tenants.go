@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -115,12 +116,7 @@ func jurisdictionQuery(jurisdiction string) string {
 
 // checkName must precede each use of a name in a URL, which the node would otherwise read differently.
 func checkName(name string) error {
-	valid := name != "" && len(name) <= maxNameLength && name[len(name)-1] != '-'
-	for i, c := range []byte(name) {
-		isAlphanumeric := ('a' <= c && c <= 'z') || ('0' <= c && c <= '9')
-		valid = valid && (isAlphanumeric || (i > 0 && (c == '-' || c == '_')))
-	}
-	if valid {
+	if isValidName(name) {
 		return nil
 	}
 
@@ -131,4 +127,14 @@ func checkName(name string) error {
 		ExtendedCode: misuse,
 		Reason:       "invalid",
 	}
+}
+
+func isValidName(name string) bool {
+	if name == "" || len(name) > maxNameLength {
+		return false
+	}
+
+	const alphanumeric = "abcdefghijklmnopqrstuvwxyz0123456789"
+	hasValidEnds := strings.Contains(alphanumeric, name[:1]) && !strings.HasSuffix(name, "-")
+	return hasValidEnds && strings.Trim(name, alphanumeric+"-_") == ""
 }
