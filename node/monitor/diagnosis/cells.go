@@ -50,18 +50,30 @@ func replicasOf(report group.Report) map[string]group.LocalReplica {
 	return all
 }
 
-// objectOutage continues the explanation of a group's outage with the calls to Durable Objects that fail.
+// cellContents returns the users' word for what the cells of a function store.
+func cellContents(v *perigee.View, function string) string {
+	switch fn := v.Desired.Functions[function]; {
+	case fn == nil || !fn.Live.Manifest.HasTenants():
+		return "Durable Objects"
+	case fn.Live.Manifest.HasObjects():
+		return "Durable Objects and tenants"
+	}
+	return "tenants"
+}
+
+// objectOutage continues the explanation of a group's outage with the calls to Durable Objects and tenants that fail.
 func (s *StateSurvey) objectOutage(key group.Key) string {
 	cell, _ := group.FindCell(s.View, key)
+	contents := cellContents(s.View, key.Function)
 	switch {
 	case !group.HasCells(s.View, key.Function):
 		return ""
 	case !cell.Directory:
-		return "; meanwhile, calls to the Durable Objects in this cell fail"
+		return "; meanwhile, calls to the " + contents + " in this cell fail"
 	case cell.Jurisdiction == objectid.Anywhere:
-		return "; this group is a directory, so calls to its own Durable Objects and to new names fail, while objects in other cells keep working"
+		return "; this group is a directory, so calls to its own " + contents + " and to new names fail, while those in other cells keep working"
 	}
-	text := fmt.Sprintf("; this cell is the directory of the jurisdiction %q, so calls to its own Durable Objects and to new names there fail", cell.Jurisdiction)
+	text := fmt.Sprintf("; this cell is the directory of the jurisdiction %q, so calls to its own %s and to new names there fail", cell.Jurisdiction, contents)
 	if up, _ := s.countAllowedNodes(key); up == 0 {
 		text += fmt.Sprintf(", and no allowed node in %s is up", cell.Jurisdiction.Group())
 	}
@@ -93,8 +105,8 @@ func (s *StateSurvey) jurisdictionHints() (out []admin.Problem) {
 		_, anywhere := s.countAllowedNodes(group.Main(key.Function))
 		if within < min(anywhere, voters) {
 			out = append(out, stateProblem(admin.ProblemStateFewNodes, admin.SeverityInfo, []string{key.Function}, fmt.Sprintf(
-				"the Durable Objects of %s with the jurisdiction %q have only %d of the %d nodes that automatic failover needs: join nodes in %s",
-				key.Function, cell.Jurisdiction, within, voters, cell.Jurisdiction.Group())))
+				"the %s of %s with the jurisdiction %q have only %d of the %d nodes that automatic failover needs: join nodes in %s",
+				cellContents(s.View, key.Function), key.Function, cell.Jurisdiction, within, voters, cell.Jurisdiction.Group())))
 		}
 	}
 	return out

@@ -34,6 +34,15 @@ func withCell(cell perigee.Cell, ids ...perigee.NodeID) *StateSurvey {
 	return s
 }
 
+func TestOutageOfACellNamesTenants(t *testing.T) {
+	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
+	s.View.Desired.Functions["shop"].Live.Manifest.SQL = map[string]perigee.Database{"tenants": {Many: true}}
+	s.kill("x", "y")
+	if got := s.warnings(time.Now()); len(got) != 1 || !strings.Contains(got[0].Message, "calls to the tenants in this cell fail") {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 	plain, directory := perigee.Cell{Number: 1}, perigee.Cell{Number: 1001, Directory: true}
 	for _, tt := range []struct {
@@ -42,7 +51,7 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 		want string
 	}{
 		{plain, []perigee.NodeID{"x", "y"}, "`perigee state promote shop`, which can lose the last writes; meanwhile, calls to the Durable Objects in this cell fail"},
-		{plain, []perigee.NodeID{"a", "b"}, "to new names fail, while objects in other cells keep working"},
+		{plain, []perigee.NodeID{"a", "b"}, "to new names fail, while those in other cells keep working"},
 		{directory, []perigee.NodeID{"x", "y"}, `the directory of the jurisdiction "eu"`},
 		{directory, []perigee.NodeID{"x", "y", "z"}, "no allowed node in eu27 is up"},
 	} {

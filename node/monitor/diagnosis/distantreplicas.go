@@ -124,7 +124,7 @@ func (s *StateSurvey) asyncRemedy(fn *perigee.Function) string {
 	}
 	remedy := "or set `replication = \"async\"`: failover becomes manual, and can lose the last writes"
 	if fn.Live.Manifest.PlacesObjects() {
-		remedy += "; all Durable Objects stay at the primary"
+		remedy += "; all " + cellContents(s.View, fn.Name) + " stay at the primary"
 	}
 	return remedy
 }

@@ -68,7 +68,7 @@ func (s *Snapshot) pendingCellWarning(key group.Key, need admin.RestoreNeed) str
 	if j != objectid.Anywhere {
 		objects = fmt.Sprintf("with the jurisdiction %q", j)
 	}
-	text := fmt.Sprintf("restore of %s is pending, so calls to the Durable Objects of %s %s fail: ", key, key.Function, objects)
+	text := fmt.Sprintf("restore of %s is pending, so calls to the %s of %s %s fail: ", key, cellContents(s.View, key.Function), key.Function, objects)
 	if s.isOpening(need.Function) {
 		return text + openingAdvice
 	}
