@@ -29,11 +29,14 @@ func TestRestoreOfOneTenant(t *testing.T) {
 	s.expect(0, "sql shell sites tenants/acme", "SELECT v FROM t;", "later")
 
 	// An erased tenant returns to its jurisdiction, and to no other.
-	s.expect(0, "sql drop sites tenants/acme --yes", "", "backup files keep it")
+	s.expect(0, "sql drop sites tenants/acme --yes", "", "backup files may keep it")
 	s.expect(0, "sql import sites tenants/acme "+seed+" --yes --jurisdiction none", "")
 	s.expect(1, restore+"tenants/acme", "", "exists with no jurisdiction")
 	s.expect(0, "sql drop sites tenants/acme --yes", "")
 	s.expect(0, restore+"tenants/acme", "", "restored database tenants/acme of sites")
 	s.expect(0, "sql shell sites tenants/acme", "SELECT v FROM t;", "saved")
 	s.expect(0, "sql ls sites tenants", "", `tenants/acme +eu `)
+
+	// The restored database is newer than the backup that has its rows.
+	s.expect(0, "sql drop sites tenants/acme --yes", "", "backup files may keep it")
 }

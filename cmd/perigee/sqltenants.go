@@ -203,7 +203,7 @@ func newSQLDrop(t *clusterTarget) *cobra.Command {
 	c.Example += "\n  perigee sql drop sites tenants/acme"
 
 	drop := c.RunE
-	check := c.Flags().Bool("check", false, "erase nothing, and say who may still have a tenant that was erased")
+	check := c.Flags().Bool("check", false, "only finish interrupted erasures, and say who may still have a tenant that was erased")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if sqltool.IsTenant(args[1]) {
 			return t.eraseTenant(cmd, args, *check)
@@ -223,7 +223,7 @@ func (t *clusterTarget) eraseTenant(cmd *cobra.Command, args []string, onlyCheck
 	}
 	request, text := db.Erasure, fmt.Sprintf("%s does not exist; this report covers all erased tenants of %s\n", db, db.Function)
 	if !onlyCheck {
-		// A mistyped name gets no question. A half-finished erasure is completed by the cluster.
+		// A mistyped name gets no question. --check finishes an erasure that was interrupted.
 		if _, err := db.Tenant(cmd.Context()); err != nil {
 			return err
 		}

@@ -26,14 +26,14 @@ type ErasureBackup struct {
 func (e Erasure) DescribeBackups() (lines []string) {
 	for _, b := range e.Backups {
 		if b.Until.IsZero() {
-			lines = append(lines, fmt.Sprintf("the backup at %s is off, and keeps it until you delete that backup", b.Service))
+			lines = append(lines, fmt.Sprintf("the backup at %s is off, and may keep it until you delete that backup", b.Service))
 		} else {
 			lines = append(lines, fmt.Sprintf("the backup at %s keeps it until about %s", b.Service, b.Until.UTC().Format(time.RFC3339)))
 		}
 	}
 	if n := len(e.Files); n > 0 {
 		first, last := e.Files[0].UTC().Format(time.RFC3339), e.Files[n-1].UTC().Format(time.RFC3339)
-		lines = append(lines, fmt.Sprintf("backup files keep it until you delete them: %d were written from %s to %s", n, first, last))
+		lines = append(lines, fmt.Sprintf("backup files may keep it until you delete them: %d were written from %s to %s", n, first, last))
 	}
 	return lines
 }

@@ -15,8 +15,7 @@ func TestErasureNamesBackupsThatMayHaveTenant(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
 	v := &perigee.View{Desired: &perigee.Desired{Regions: perigee.BuiltinRegions()}}
-	tenant := ErasedTenant{Jurisdiction: objectid.EU, Created: now.Add(-5 * day)}
-	got := admin.Erasure{Backups: tenant.continuousBackups(v, []gossip.Backup{
+	got := admin.Erasure{Backups: continuousBackups(v, objectid.EU, []gossip.Backup{
 		{Service: "vault", Region: "fra", Retention: 7 * day},
 		{Service: "abroad", Region: "wdc", Retention: 7 * day},
 		{Service: "shortened", Region: "fra", Retention: time.Hour, PruneFrom: now.Add(day)},
@@ -27,7 +26,8 @@ func TestErasureNamesBackupsThatMayHaveTenant(t *testing.T) {
 	want := []string{
 		"the backup at vault keeps it until about 2027-01-24T00:00:00Z",
 		"the backup at shortened keeps it until about 2027-01-11T00:00:00Z",
-		"the backup at disabled is off, and keeps it until you delete that backup",
+		"the backup at disabled is off, and may keep it until you delete that backup",
+		"the backup at long-disabled is off, and may keep it until you delete that backup", // the tenant may have been restored from it
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

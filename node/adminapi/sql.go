@@ -202,10 +202,12 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 		}
 
 		// Only its deletion treats a catalog as a database.
-		mayBeCatalog := undeclared != nil && operation != sqldb.Delete && !strings.Contains(c.Database, "/")
-		if mayBeCatalog && (declared.Many || api.hasTenants(r.Context(), tenant.Set{Function: c.Function, Database: c.Database})) {
-			writeDatabaseError(w, errNeedsTenant(c.Function, c.Database))
-			return
+		if undeclared != nil && operation != sqldb.Delete && !strings.Contains(c.Database, "/") {
+			isCatalog, _ := api.hasTenants(r.Context(), tenant.Set{Function: c.Function, Database: c.Database}) // the command reports an outage
+			if isCatalog || declared.Many {
+				writeDatabaseError(w, errNeedsTenant(c.Function, c.Database))
+				return
+			}
 		}
 
 		result, err := api.Databases.Do(r.Context(), c)

@@ -75,7 +75,7 @@ func (api *SQL) parseTenantRequest(r *http.Request, scope tenantScope) (tenantRe
 	switch {
 	case undeclared != nil:
 		t.target.Database = name
-		if !api.hasTenants(r.Context(), t.target.Set) {
+		if found, _ := api.hasTenants(r.Context(), t.target.Set); !found {
 			return t, undeclared
 		}
 	case !d.Many:
@@ -92,18 +92,17 @@ func (api *SQL) parseTenantRequest(r *http.Request, scope tenantScope) (tenantRe
 }
 
 // hasTenants reports whether a stored database is a catalog that lists a tenant, which matters once it is no longer declared.
-func (api *SQL) hasTenants(ctx context.Context, set tenant.Set) bool {
+func (api *SQL) hasTenants(ctx context.Context, set tenant.Set) (bool, error) {
 	if set.Database != url.PathEscape(set.Database) || strings.ContainsAny(set.Database, ".~") { // no database has such a name
-		return false
+		return false, nil
 	}
-	page, _ := api.Statements.Catalog().List(ctx, set, "", 1) // a damaged database can still be exported and deleted
-	return len(page.Databases) > 0
+	return api.Statements.Catalog().HasDatabases(ctx, set)
 }
 
 // dropTenants deletes the tenants of a database that is no longer declared. It does nothing for an ordinary database.
 func (api *SQL) dropTenants(ctx context.Context, set tenant.Set) error {
-	if !api.hasTenants(ctx, set) {
-		return nil
+	if found, err := api.hasTenants(ctx, set); !found {
+		return sqldb.CatalogError(err)
 	}
 	if d, undeclared := api.declaration(set.Function, set.Database); undeclared == nil && d.StoredAs == set.Database {
 		return group.Errorf(http.StatusConflict, "database %s is in use: erase one tenant as %[1]s/TENANT, or deploy %s without it first, and wait for the rollout to finish", set.Database, set.Function)
@@ -218,18 +217,15 @@ func (api *SQL) eraseTenant(r tenantRequest) (any, error) {
 		return nil, err
 	}
 	api.recordTenantCommand(r, admin.ActionSQLDelete)
-	return api.ReportErasure(r.Context(), r.target.Function, ErasedTenant{p.Ref.Jurisdiction(), p.Created}), nil
+	return api.reportErasure(r.Context(), r.target.Function, p.Ref.Jurisdiction()), nil
 }
 
 // checkErasure repeats the report of eraseTenant. Nothing remembers an erased tenant, so it covers all of them.
 func (api *SQL) checkErasure(r tenantRequest) (any, error) {
-	_, err := api.Statements.Catalog().Get(r.Context(), r.target)
-	if err == nil {
-		return nil, group.Errorf(http.StatusConflict, "the database %s exists: it was not erased, or was created again", r.target)
-	} else if !isNotFound(sqldb.CatalogError(err)) {
+	if err := api.Statements.Catalog().ConfirmErased(r.Context(), r.target); err != nil {
 		return nil, err
 	}
-	return api.ReportErasure(r.Context(), r.target.Function, ErasedTenant{Jurisdiction: objectid.Anywhere}), nil
+	return api.reportErasure(r.Context(), r.target.Function, objectid.Anywhere), nil
 }
 
 func (api *SQL) recordTenantCommand(r tenantRequest, action admin.Action) {

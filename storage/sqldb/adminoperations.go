@@ -129,12 +129,12 @@ func (s *Admin) openFile(ctx context.Context, g *replica.Group, c AdminCommand) 
 
 // dropTenants deletes the databases that a catalog lists, before the catalog is deleted. It does nothing for another database.
 func (s *Admin) dropTenants(ctx context.Context, c AdminCommand) error {
-	page, _ := s.cfg.Catalog.List(ctx, tenant.Set{Function: c.Function, Database: c.Database}, "", 1) // a damaged database can be deleted too
-	if len(page.Databases) == 0 {
-		return nil
+	found, err := s.cfg.Catalog.HasDatabases(ctx, tenant.Set{Function: c.Function, Database: c.Database})
+	if !found {
+		return CatalogError(err)
 	}
 
-	err := s.cfg.Objects.DropNamespace(ctx, c.Function, perigee.TenantNamespace(c.Database))
+	err = s.cfg.Objects.DropNamespace(ctx, c.Function, perigee.TenantNamespace(c.Database))
 	if e, ok := errors.AsType[*group.StatusError](err); ok && e.Status == http.StatusNotFound { // an earlier attempt has dropped it
 		return nil
 	}

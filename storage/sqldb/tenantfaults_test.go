@@ -111,6 +111,45 @@ func TestErasureNeedsAMajorityEvenIfItsLeaderStoresNothing(t *testing.T) {
 	})
 }
 
+func TestInterruptedErasureIsNotTakenForComplete(t *testing.T) {
+	withTenants(t, twoContinents, func(w *tenantWorld) {
+		a, catalog, acme := w.app("iad-1", firstSQL), w.node("iad-1").Catalog(), tenant.Target{Set: siteSet, Name: "acme"}
+		a.plant("acme", "?jurisdiction=eu", "secret")
+		if err := catalog.ConfirmErased(w.t.Context(), acme); err == nil {
+			w.t.Error("a database that exists counts as erased")
+		}
+
+		w.intercept.Store(new(func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+			if strings.HasPrefix(r.URL.Path, "/tenant/") {
+				return nil, fs.ErrClosed
+			}
+			return next.RoundTrip(r)
+		}))
+		a.catalog("DELETE", "/acme", "503 ", "may still be stored")
+		a.catalog("GET", "/acme", "404 ")
+		if err := catalog.ConfirmErased(w.t.Context(), acme); err == nil {
+			w.t.Error("a database that is still stored counts as erased")
+		}
+		if found, err := catalog.HasDatabases(w.t.Context(), siteSet); !found {
+			w.t.Errorf("the catalog could be deleted without it: %v", err)
+		}
+
+		w.intercept.Store(nil)
+		w.check(catalog.ConfirmErased(w.t.Context(), acme))
+		if n := w.storedObjects(); n != 0 {
+			w.t.Errorf("%d databases are stored after the confirmation", n)
+		}
+
+		for _, id := range twoContinents[1:] {
+			w.Stop(id)
+		}
+		time.Sleep(time.Minute)
+		if _, err := catalog.HasDatabases(w.t.Context(), siteSet); err == nil {
+			w.t.Error("a catalog that does not answer counts as empty")
+		}
+	})
+}
+
 func TestOutageOfAnErasedTenantsCellDoesNotStopItsSuccessor(t *testing.T) {
 	withTenants(t, twoContinents, func(w *tenantWorld) {
 		owner, stale := w.app("iad-1", firstSQL), w.app("iad-2", firstSQL)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -106,6 +107,15 @@ func (s *Service) List(ctx context.Context, set Set, after string, limit int) (s
 		page.Databases = append(page.Databases, p.Tenant)
 	}
 	return page, err
+}
+
+// HasDatabases reports whether a stored database is a catalog with a row. Unlike List, it counts those that are being created or erased.
+func (s *Service) HasDatabases(ctx context.Context, set Set) (bool, error) {
+	rows, err := s.query(ctx, set, statement(selectRows+" LIMIT 1"))
+	if e, ok := errors.AsType[*sqlapi.Error](err); ok && (e.Reason == "" || e.Reason == sqlapi.Limit) {
+		return false, nil // a database that SQLite cannot open can still be exported and deleted
+	}
+	return len(rows) > 0, err
 }
 
 // statement takes strings and integers as parameters.

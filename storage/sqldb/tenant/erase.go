@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/manifest"
 	"github.com/perigee-edge/perigee/storage/group"
 	"github.com/perigee-edge/perigee/storage/replica"
+	"github.com/perigee-edge/perigee/storage/sqldb/sqlapi"
 )
 
 const (
@@ -22,7 +24,7 @@ const (
 // Erase deletes a database with its history, and returns what it was. The error of an unknown name has the reason sqlapi.NotFound.
 //
 // The row is marked first and deleted last, so that no database is stored without one. If Erase fails in between, another Erase
-// or Create of the name finishes it, or else the primary does within minutes.
+// or Create of the name finishes it, as does ConfirmErased. While the live revision declares the database, so does the primary.
 func (s *Service) Erase(ctx context.Context, t Target) (Place, error) {
 	if err := t.check(); err != nil {
 		return Place{}, err
@@ -43,7 +45,30 @@ func (s *Service) Erase(ctx context.Context, t Target) (Place, error) {
 	if _, err := s.query(ctx, t.Set, statement("UPDATE "+CatalogTable+" SET state = 'erasing' WHERE name = ? AND id = ?", p.Name, p.id())); err != nil {
 		return p, err
 	}
-	return p, s.finishErasing(ctx, t.Set, p)
+	if err := s.finishErasing(ctx, t.Set, p); err != nil {
+		return p, errUnfinished(t, err)
+	}
+	return p, nil
+}
+
+// ConfirmErased returns nil if a name has no database. Users no longer see one whose erasure was interrupted, so it first finishes
+// all such erasures of the declaration.
+func (s *Service) ConfirmErased(ctx context.Context, t Target) error {
+	_, err := s.Get(ctx, t)
+	if err == nil {
+		return sqlapi.Errorf(sqlapi.CodeError, sqlapi.Conflict, "the database %s exists: it was not erased, or was created again", t)
+	} else if AsError(err).Reason != sqlapi.NotFound {
+		return err
+	}
+
+	if _, err := s.cleanUp(ctx, t.Set); err != nil {
+		return errUnfinished(t, err)
+	}
+	return nil
+}
+
+func errUnfinished(t Target, cause error) error {
+	return fmt.Errorf("an erasure has begun, but its data may still be stored: %w; finish it with `perigee sql drop %s %s --check`", cause, t.Function, t)
 }
 
 // finishErasing deletes the object of a row, and then the row.
