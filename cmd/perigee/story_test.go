@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -85,12 +86,20 @@ func TestStory(t *testing.T) {
 		t.Skip("stories start real clusters; not in -short")
 	}
 	engineCode := enginetest.CodeDir(t)
+	goCache, err := exec.Command("go", "env", "GOCACHE").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	testscript.Run(t, testscript.Params{
 		Files:               selectStories(t),
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("ENGINE_CODE", engineCode)
+			// With the empty cache of a script's home directory, `go tool pprof` would compile for a minute.
+			env.Setenv("GOCACHE", strings.TrimSpace(string(goCache)))
+			env.Setenv("GOFLAGS", os.Getenv("GOFLAGS"))
 			return setupStory(env)
 		},
 		Cmds: storyCommands(),
