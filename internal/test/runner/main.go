@@ -44,7 +44,7 @@ func main() {
 	}
 	flags := flag.String("flags", "", "flags for go test, separated by spaces")
 	flag.StringVar(&r.skippedTestsFile, "save", "", "write the list of skipped tests to `file`")
-	flag.StringVar(&r.testListFile, "only", "", "run only the tests that -save wrote to `file`")
+	flag.StringVar(&r.testListFile, "only", "", "run only the tests that -save wrote to `file`, in the order of the packages")
 	flag.BoolVar(&r.failOnUnexpectedSkip, "strict", false, "fail if a test is skipped for a reason that skips.txt does not list")
 	flag.Parse()
 	r.goTestFlags = strings.Fields(*flags)
@@ -70,7 +70,12 @@ func (r runner) run(args []string) error {
 		if err != nil {
 			return err
 		}
+		order, err := listPackages(args)
+		if err != nil {
+			return err
+		}
 		args = goTestArgsFor(tests)
+		slices.SortStableFunc(args[1:], func(a, b string) int { return slices.Index(order, a) - slices.Index(order, b) })
 	}
 	res, err := r.goTest(args)
 	if err != nil && r.mayRetry(res) {
@@ -117,6 +122,17 @@ func (r runner) goTest(args []string) (*results, error) {
 		return res, fmt.Errorf("go test: %w", err)
 	}
 	return res, nil
+}
+
+// listPackages returns the packages that match the patterns, in the order in which go test would start them.
+func listPackages(patterns []string) ([]string, error) {
+	cmd := exec.Command("go", append([]string{"list", "-find"}, patterns...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go list: %w", err)
+	}
+	return strings.Fields(string(out)), nil
 }
 
 func loadTests(file string) (tests []test, err error) {

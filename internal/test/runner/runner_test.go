@@ -56,7 +56,10 @@ func TestRunnerRetriesOnlyListedTestsAndFailsOnUnexpectedSkips(t *testing.T) {
 		r := tt.runner
 		r.out, r.goTestFlags = &out, []string{"-trimpath", "-vet=off", "-count=1"} // -trimpath reuses the standard library that make compiled
 		r.retryable = []string{"sample.TestTimingErrorFailsOnlyFirstRun", "sample.TestAlwaysFailsEvenWhenRetried", "sample.TestPanicsOnlyOnFirstRun"}
-		if err := r.run([]string{"-run=" + tt.run, "."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
+		if tt.run != "" {
+			r.goTestFlags = append(r.goTestFlags, "-run="+tt.run)
+		}
+		if err := r.run([]string{"."}); (err != nil) != tt.fails || !strings.Contains(out.String(), tt.want) {
 			t.Errorf("%s: error %v, want %q in:\n%s", tt.name, err, tt.want, &out)
 		}
 	}
