@@ -15,8 +15,8 @@ PORT      ?= 8443
 FUZZTIME  ?= 10s
 SYSTEMS   ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 VULNDB    ?= https://vuln.go.dev
-# Packages start in this order. Package node takes the longest and mostly waits, so it must not be among the last.
-PACKAGES  ?= ./node ./...
+# Packages start in this order. These two take minutes and use at most one core, so they must not be among the last.
+PACKAGES  ?= ./node ./runtime ./...
 # Before make 4.4, the function shell does not pass on exported variables.
 CORES     ?= $(shell CGO_ENABLED=0 GOFLAGS='$(subst ','\'',$(GOFLAGS))' go run ./internal/test/cores)
 max = $(shell echo $$(($(1) > $(2) ? $(1) : $(2))))
@@ -74,9 +74,19 @@ test: ## run the tests that need only Go and make, and list the skipped ones
 	$(gotest) $(PACKAGES)
 
 .PHONY: test-all
-test-all: bin/pebble ## also run the long tests, and those that need optional toolchains
-	PATH="$(CURDIR)/bin/v8:$$PATH:$(CURDIR)/bin/python/bin:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LONG=1 PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
+test-all: bin/pebble ## also run the long tests, and those that need optional toolchains; QUICK=1 omits the very long ones
+	PATH="$(CURDIR)/bin/v8:$$PATH:$(CURDIR)/bin/python/bin:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LONG=$(if $(QUICK),quick,1) PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
 		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 0.10) $(MAKE) test
+
+verylong = -F need.VeryLong -- '*_test.go'
+# With -p, git grep also prints the first line of the enclosing function.
+verylongtests = $(shell git grep -ph $(verylong) | grep -Eo '^func Test[[:alnum:]_]*' | cut -c6- | paste -sd '|')
+verylongpackages = $(sort $(addprefix ./,$(dir $(shell git grep -l $(verylong)))))
+
+.PHONY: test-very-long
+test-very-long: ## run only the tests that test-all omits with QUICK=1 (needs make toolchains and git)
+	@! git grep -ph $(verylong) | grep '^func ' | grep -v '^func Test' || { echo 'call need.VeryLong only in a test function'; exit 1; }
+	$(MAKE) test-all QUICK= RUNNERFLAGS=-strict PACKAGES='$(verylongpackages)' TESTFLAGS='$(TESTFLAGS) -run $(verylongtests)'
 
 .PHONY: test-rest
 test-rest: ## run what .ci/run and .ci/release leave out: all apps and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)

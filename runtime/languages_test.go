@@ -45,6 +45,9 @@ func TestExamplesInOtherLanguagesBuildAndRespond(t *testing.T) {
 				t.Skip("very long test: run `PERIGEE_RUBY=1 make test-all`")
 			}
 			need.Long(t)
+			if name != "rust" && name != "c" { // each build of the others includes a whole runtime
+				need.VeryLong(t)
+			}
 			need.Toolchain(t, example.tools...)
 			dir := filepath.Join("../examples", name)
 			m, err := bundle.LoadManifest(dir)

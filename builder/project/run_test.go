@@ -77,6 +77,9 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 	archives, _ := filepath.Glob("testdata/*.txtar") // the pattern is valid
 	for _, file := range archives {
 		t.Run(filepath.Base(file), func(t *testing.T) {
+			if filepath.Base(file) == "commands.txtar" { // the story of that name covers the main path
+				need.VeryLong(t)
+			}
 			archive, err := txtar.ParseFile(file)
 			if err != nil {
 				t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 
 	"github.com/perigee-edge/perigee/cmd/perigee/dev"
 	"github.com/perigee-edge/perigee/internal/test/browser"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -215,6 +216,7 @@ func TestDashboardCommandShowsFunctionsAndLogsOfRealCluster(t *testing.T) {
 // TestDashboardShowsDevClusterStateInBrowser checks that the dashboard of `perigee dev` answers the questions in
 // questions.mjs.
 func TestDashboardShowsDevClusterStateInBrowser(t *testing.T) {
+	need.VeryLong(t)
 	browser.Need(t)
 	t.Parallel()
 	d := startDevProcess(t, "fra,wdc,syd")

@@ -37,7 +37,7 @@ var guideFilePattern = regexp.MustCompile("`([\\w.]+)`:$")
 // comment "prints: TEXT" or "fails: TEXT" gives the expected result. The only change is that `perigee dev` gets free
 // ports.
 func TestDeploymentGuideCommandsGiveDocumentedOutput(t *testing.T) {
-	need.Long(t)
+	need.VeryLong(t)
 	need.Tool(t, "git")
 	t.Parallel()
 	text, err := os.ReadFile("../../docs/deploy/deploying.md")

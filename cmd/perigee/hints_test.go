@@ -27,7 +27,7 @@ type hintReader struct {
 }
 
 func TestFollowingEachHintSavesACrossing(t *testing.T) {
-	need.Long(t)
+	need.VeryLong(t)
 	t.Setenv(homeEnvVar, t.TempDir())
 	c := startCommandCluster(t, devcluster.Config{
 		Regions: []perigee.Region{"fra", "syd"}, CanaryDuration: 50 * time.Millisecond, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},

@@ -115,6 +115,7 @@ func TestDigestExampleEmailsQueuedNotesOnSchedule(t *testing.T) {
 	}
 
 	t.Run("10000 notes", func(t *testing.T) {
+		need.VeryLong(t)
 		const total, writers = 10_000, 16 // concurrent writes share their commits
 		var writes sync.WaitGroup
 		for first := range writers {

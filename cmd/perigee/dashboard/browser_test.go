@@ -8,6 +8,7 @@ import (
 )
 
 func TestPagesPassAccessibilityAudit(t *testing.T) {
+	need.VeryLong(t)
 	browser.Need(t)
 	s := serve(t, newFakeCluster(5, 6), Config{Faults: &fakeFaults{}})
 	browser.Run(t, "audit.mjs", append([]string{s.Link()}, allPages...)...)

@@ -19,6 +19,16 @@ func Long(t testing.TB) {
 // LongEnabled reports whether long tests run.
 func LongEnabled() bool { return os.Getenv("PERIGEE_LONG") != "" }
 
+// VeryLong is like Long, but also skips the test if PERIGEE_LONG is "quick", as it is in .ci/run. Call it inside the test
+// function, where `make test-very-long` looks for it.
+func VeryLong(t testing.TB) {
+	t.Helper()
+	Long(t)
+	if os.Getenv("PERIGEE_LONG") == "quick" {
+		t.Skip("very long test: run `make test-very-long`")
+	}
+}
+
 // LongOrRace is like Long, but the test also runs under the race detector. Use it for a slow test of concurrent code,
 // which Long would remove from `make race`.
 func LongOrRace(t testing.TB) {

@@ -8,7 +8,7 @@
 // Finally, the test removes all functions, skips the retention periods, and compares the cluster with the new one. Compiled
 // code is not compared, because the nodes share the cache of other tests.
 //
-// CI runs a short form. `make test-wear` sets PERIGEE_WEAR to a factor for the counts. It also adds HTTP/1.1 and 3, guests
+// .ci/release runs a short form. `make test-wear` sets PERIGEE_WEAR to a factor for the counts. It also adds HTTP/1.1 and 3, guests
 // outside of objects (JavaScript, V8 and Python) and nodes that come and go, and skips over a year instead of 40 days.
 // The test needs Linux on amd64.
 package wear

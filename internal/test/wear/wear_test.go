@@ -34,7 +34,7 @@ type operation struct {
 }
 
 func TestNothingRunsOut(t *testing.T) {
-	need.Long(t)
+	need.VeryLong(t)
 	c := startCluster(t)
 	whenNew := c.inventory(t)
 

@@ -115,7 +115,7 @@ func TestSameSeedGivesIdenticalSimulationRun(t *testing.T) {
 }
 
 func TestRecordsReach200NodesQuickly(t *testing.T) {
-	need.Long(t)
+	need.VeryLong(t)
 	t.Logf("SEED=%d", firstSeed)
 	s, err := MeasurePropagation(Config{Seed: firstSeed, Nodes: 200, Loss: 0.05}, 0.1, 20)
 	if err != nil {
