@@ -34,6 +34,15 @@ var (
 	bunImage = baseImage{repository: "oven/bun", tool: "bun", files: []string{".bun-version"}, majors: []uint64{1}}
 )
 
+// chooseNodeImage prefers an image with Yarn for a project whose scripts may call it. Those of Node.js 26 have none.
+func (p *Project) chooseNodeImage() string {
+	image := nodeImage
+	if source.PackageManagerOf(p.realDir).Name == "yarn" {
+		image.majors = slices.Concat([]uint64{24, 22}, image.majors)
+	}
+	return p.chooseImage(image)
+}
+
 // chooseImage returns the image with the version that the project asks for.
 func (p *Project) chooseImage(b baseImage) string {
 	for _, wanted := range p.wantedVersions(b.tool, b.files) {

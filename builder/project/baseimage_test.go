@@ -29,6 +29,8 @@ func TestContainerLinesUseTheVersionThatTheProjectAsksFor(t *testing.T) {
 	}{
 		{node, "node:26"},
 		{engines(`["node >=0.8"]`), "node:26"},
+		{node.with(files{"yarn.lock": ""}), "node:24"},
+		{engines(`{"node": ">=26"}`).with(files{"yarn.lock": ""}), "node:26"},
 		{engines(`{"node": "20.x"}`), "node:20"},
 		{engines(`{"node": ">= 18.0.0 <=22.x.x"}`), "node:22"},
 		{engines(`{"node": "^18.17 || ^20.3"}`), "node:20"},

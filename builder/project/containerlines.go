@@ -157,7 +157,7 @@ func (p *Project) findContainerLines(pkg packageFile, o output) []string {
 	isBuilt := isInOutputDir(o.server) && exists(p.Dir, o.server)
 	startsMissingFile := isBuilt && slices.ContainsFunc(strings.Fields(pkg.productionCommand()), isMissingOutput)
 
-	plan := &containerPlan{image: p.chooseImage(nodeImage), variables: map[string]string{"NODE_ENV": "production"}}
+	plan := &containerPlan{image: p.chooseNodeImage(), variables: map[string]string{"NODE_ENV": "production"}}
 	maps.Copy(plan.variables, o.env)
 	manager := "npm"
 	if slices.Contains(strings.Fields(pkg.productionCommand()), "bun") || (isFromPlatform && start.Program == "bun") {

@@ -94,7 +94,7 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	}
 
 	if container.Image == "" || len(container.Image) > maxPathBytes || strings.ContainsFunc(container.Image, isInvalidPathRune) {
-		c.addProblem("container.image", `name an image in a registry, such as "node:24-slim", or write "docker-archive:FILE" or "oci:DIR"`)
+		c.addProblem("container.image", `name an image in a registry, such as "node:26-slim", or write "docker-archive:FILE" or "oci:DIR"`)
 	}
 
 	// The key is optional, and may name the manifest's own directory. checkPath refuses both cases.
