@@ -37,23 +37,30 @@ func (t *Tenants) CheckFollows(ctx context.Context, earlier *Tenants) error {
 	}
 
 	difference, err := t.compareUpgrade(ctx, was, is)
-	if err != nil || difference == "" {
+	if err != nil {
 		return err
 	}
-	if applied, err := earlier.mayHaveApplied(ctx, changed); err != nil || !applied {
+	if difference == "" {
+		if difference, err = t.comparePartialUpgrades(ctx, earlier, was, is); err != nil || difference == "" {
+			return err
+		}
+	} else if applied, err := earlier.mayHaveApplied(ctx, changed, ""); err != nil || !applied {
 		return err
 	}
 	return fmt.Errorf("%w: this deploy edits or removes %s of revision %s, and a tenant skips what it has applied, so %s: "+
 		"undo that change, or add a migration that gives all tenants the same schema", ErrSplitsSchemas, strings.Join(changed, ", "), earlier.revision.ID, difference)
 }
 
-// changedIn returns the names of the migrations that next has edited or removed.
+// changedIn returns the names of the migrations that next has edited or removed, apart from their formatting.
 func (b bundledMigrations) changedIn(next *bundledMigrations) (names []string) {
 	if b.schema != nil && !bytes.Equal(b.schema, next.schema) {
 		names = append(names, sqlapi.SchemaFile)
 	}
 	for _, m := range b.files {
-		if !slices.Contains(next.files, m) {
+		isSame := func(n sqlapi.Migration) bool {
+			return n == m || (n.Name == m.Name && sqlapi.Normalize(n.SQL) == sqlapi.Normalize(m.SQL))
+		}
+		if !slices.ContainsFunc(next.files, isSame) {
 			names = append(names, m.Name)
 		}
 	}
@@ -88,6 +95,32 @@ func (t *Tenants) compareUpgrade(ctx context.Context, was, is *bundledMigrations
 	return "", nil
 }
 
+// comparePartialUpgrades is compareUpgrade for the tenants that have only some of the changed migrations, as after a failure.
+// They would never get a statement that has moved into an earlier file.
+func (t *Tenants) comparePartialUpgrades(ctx context.Context, earlier *Tenants, was, is *bundledMigrations) (difference string, _ error) {
+	changed := was.changedIn(is)
+	if len(changed) < 2 {
+		return "", nil
+	}
+	if behind, err := earlier.mayHaveApplied(ctx, changed, changed[len(changed)-1]); err != nil || !behind {
+		return "", err
+	}
+
+	for i, m := range was.files {
+		if !slices.Contains(changed[1:], m.Name) {
+			continue
+		}
+		difference, err := t.compareUpgrade(ctx, &bundledMigrations{files: was.files[:i], schema: was.schema}, is)
+		if err != nil {
+			return "", err
+		}
+		if difference != "" {
+			return "if it still lacks " + m.Name + ", " + difference, nil
+		}
+	}
+	return "", nil
+}
+
 // resultingSchema returns the schema that migrations give an empty database. See migrator.definitions.
 func (t *Tenants) resultingSchema(ctx context.Context, all bundledMigrations) (map[string]string, error) {
 	var m *migrator
@@ -109,8 +142,9 @@ func (m *migrator) definitions() (map[string]string, error) {
 	return definitions, err
 }
 
-// mayHaveApplied reports whether a tenant has one of some migrations. It asks one page of tenants, and assumes so if there are more.
-func (t *Tenants) mayHaveApplied(ctx context.Context, names []string) (bool, error) {
+// mayHaveApplied reports whether a tenant has one of some migrations but lacks another, which may be "". It asks one page of tenants,
+// and assumes so if there are more.
+func (t *Tenants) mayHaveApplied(ctx context.Context, names []string, lacking string) (bool, error) {
 	page, err := t.service.tenants.List(ctx, t.set, "", tenant.DefaultPageSize)
 	if err != nil || page.Next != "" {
 		return true, err
@@ -123,7 +157,8 @@ func (t *Tenants) mayHaveApplied(ctx context.Context, names []string) (bool, err
 		if err != nil {
 			return true, fmt.Errorf("find out whether a tenant has applied %s: %w", strings.Join(names, ", "), err)
 		}
-		if slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return slices.Contains(names, a.Name) }) {
+		hasOne := slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return slices.Contains(names, a.Name) })
+		if hasOne && !slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return a.Name == lacking }) {
 			return true, nil
 		}
 	}

@@ -54,10 +54,16 @@ func TestEditedMigrationMustGiveAllTenantsOneSchema(t *testing.T) {
 		expect("", `create table "t"( /* a comment */ n default 'a' )`, uniqueIndex)
 		expect("", first, "DELETE FROM t WHERE rowid NOT IN (SELECT min(rowid) FROM t GROUP BY n); "+uniqueIndex)
 
+		w.t.Log("files may be merged only if no tenant has stopped between them")
+		expect("if it still lacks 2.sql, it would differ from a new one in the index once", first+uniqueIndex)
+
 		repair := []string{first, plainIndex, "DROP INDEX once; " + plainIndex}
 		expect("", repair...)
 		for _, name := range []string{"bad", "good"} {
 			w.app("iad-1", repair...).expect(name, "SELECT sql FROM sqlite_schema WHERE name = 'once'", `[["CREATE INDEX once ON t (n)"]]`)
 		}
+
+		earlier = revision(repair...)
+		expect("", first+plainIndex)
 	})
 }
