@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/cmd/perigee/sqltool"
 	"github.com/perigee-edge/perigee/node"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 func TestCommandsKeepTheCatalogOfTenantsConsistent(t *testing.T) {
@@ -55,4 +56,45 @@ func TestCommandsKeepTheCatalogOfTenantsConsistent(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestDeployChecksTheMigrationsOfASplitsCandidate(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "fra")
+	ctx, n := t.Context(), f.Member("fra-1").Node()
+	adding := func(column string) function {
+		fn := pack(t, "sites", nil, perigee.Policy{})
+		fn.SQL = map[string]perigee.Database{"tenants": {Many: true, Migrations: "tenants"}}
+		files := map[string][]byte{"tenants/1.sql": []byte("CREATE TABLE t (n)")}
+		if column != "" {
+			files["tenants/2.sql"] = []byte("ALTER TABLE t ADD " + column)
+		}
+		var err error
+		fn.Archive, err = fn.WithMigrations(files)
+		noError(t, err)
+		return fn
+	}
+	deploy(t, f, adding(""))
+
+	fn, split := adding("a"), admin.DeployOptions{Split: &perigee.SplitSettings{Percent: 10}}
+	body := fn.Open()
+	defer body.Close()
+	_, err := f.Operator().DeployWith(ctx, split, fn.Manifest, fn.Digest, perigee.Bytes(fn.Size), body, func(admin.DeployEvent) {})
+	noError(t, err)
+	candidate := n.View().Desired.Functions["sites"].Split.Candidate
+	eventually(t, time.Minute, "the creation", func() error {
+		_, _, err := node.SQLOf(n).Tenants(candidate, "tenants").Create(ctx, "acme", "")
+		return err
+	})
+
+	_, _, err = deployAs(ctx, f.Operator(), adding("b"))
+	wantError(t, "an edit during the split", err, "2.sql of revision "+string(candidate.ID))
+
+	t.Log("after the split, the deploy is refused, or warns if the candidate's bundle is gone")
+	_, err = f.Operator().Rollback(ctx, "sites", admin.DeployOptions{})
+	noError(t, err)
+	_, events, err := deployAs(ctx, f.Operator(), adding("b"))
+	if text := fmt.Sprint(err, events); !strings.Contains(text, "of revision "+string(candidate.ID)) {
+		t.Errorf("an edit after the split: %s", text)
+	}
 }
