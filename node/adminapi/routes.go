@@ -229,7 +229,7 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/sql/{function}/{database}/create", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.createTenant)},
 		// Erases a tenant. The result is an `Erasure`, which says who still has the data.
 		{"POST /v1/sql/{function}/{database}/erase", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.eraseTenant)},
-		// The `Erasure` for all erased tenants of the function, or 409 if this tenant exists.
+		// The `Erasure` for all erased tenants of the function, or 409 if this tenant exists. Finishes interrupted erasures.
 		{"GET /v1/sql/{function}/{database}/erasure", api.functionInScope, api.SQL.tenantHandler(oneTenant, api.SQL.checkErasure)},
 
 		// # Durable Objects
