@@ -96,6 +96,7 @@ func (r *run) closeEUTenant(leaving ...*machine) {
 	r.checkWrites(r.checkEUTenant())
 	r.euTenant.stop()
 	r.perigee("rm", teams, "--data", "--yes")
+	r.sleep(15 * time.Second) // as `node rm` advises, because it refuses until the data is gone
 	r.euTenant = nil
 	delete(r.ledger, teamStore)
 }
