@@ -108,7 +108,7 @@ func testDeposedPrimary(t *testing.T, unconditional bool) {
 
 func TestReplacedGroupRemainsAvailableForEarlierTimes(t *testing.T) {
 	w, _ := newSavedWorld(t, time.Hour, "fra")
-	before := w.head().Time
+	before := time.Now() // the time of the head may precede the first upload of the records
 	want, err := w.restore(before)
 	w.must(err)
 	w.replaceGroup("fra")
