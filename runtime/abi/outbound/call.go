@@ -177,17 +177,13 @@ type Sent struct {
 	Close  func()                         // cancels the request and waits for its goroutine
 }
 
-// Send lets other ABIs send a request under this package's limits and rules. Closing the request body must unblock its
-// Read method. Use Code to classify errors from both Send and Sent.Result.
-func (c *Call) Send(ctx context.Context, r *http.Request) (*Sent, error) {
-	return c.SendThen(ctx, r, nil)
-}
-
 // ResponseHook runs in the goroutine of a request that has got a response. It must return when the request's context is done.
 type ResponseHook func(*http.Request, *http.Response)
 
-// SendThen is Send with a hook, which may be nil. Sent.Done is closed after it has returned.
-func (c *Call) SendThen(ctx context.Context, r *http.Request, received ResponseHook) (*Sent, error) {
+// Send lets other ABIs send a request under this package's limits and rules. Closing the request body must unblock its
+// Read method. Use Code to classify errors from both Send and Sent.Result. The hook may be nil, and Sent.Done is closed
+// after it has returned.
+func (c *Call) Send(ctx context.Context, r *http.Request, received ResponseHook) (*Sent, error) {
 	if c.Phase == abi.Starting {
 		return nil, errSendDuringStartup
 	}

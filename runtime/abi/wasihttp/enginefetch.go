@@ -89,7 +89,7 @@ func (c *Call) sendFetch(f *jsFetch, r *http.Request) (handle int, err error) {
 	if f.service != nil {
 		received = f.service.readStart
 	}
-	if f.request, err = c.config.Outbound.SendThen(c.ctx, r, received); err != nil {
+	if f.request, err = c.sendRequest(c.ctx, r, received); err != nil {
 		return 0, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return int(c.addResource(f)), nil

@@ -1,16 +1,28 @@
 package wasihttp
 
 import (
+	"context"
 	"maps"
+	"net/http"
 
+	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
-// outboundOps are the operations that hand data to a transport or a dialer, or close a connection. The value says whether they
-// may begin a call, for which the output gate needs a proof of leadership.
+// sendRequest begins each of the guest's HTTP requests, so that none bypasses the output gate of a Durable Object. received may
+// be nil.
+func (c *Call) sendRequest(ctx context.Context, r *http.Request, received outbound.ResponseHook) (*outbound.Sent, error) {
+	if o := c.config.Object; o != nil {
+		o.Gate.BeforeOutbound(true)
+	}
+	return c.config.Outbound.Send(ctx, r, received)
+}
+
+// outboundOps are the other operations that hand data to a transport or a dialer, or close a connection. The value says whether
+// they may begin a call, for which the output gate needs a proof of leadership.
 var outboundOps = map[string]bool{
-	"http.fetch": true, "http.write": false, "http.end": false,
+	"http.write": false, "http.end": false,
 	"socket.connect": true, "socket.write": true, "socket.end": false, "socket.startTLS": false, "close": false,
 	"websocket.connect": true,
 }

@@ -235,7 +235,7 @@ func exchangeWithService(c *Call, call *hostcall.Call) (any, error) {
 	if c.setBody(r, call.Bytes(1)) != nil {
 		return nil, nil
 	}
-	sent, err := c.config.Outbound.Send(c.ctx, r)
+	sent, err := c.sendRequest(c.ctx, r, nil)
 	if err != nil {
 		return nil, nil
 	}

@@ -149,7 +149,7 @@ func (c *Call) sendStoreRequest(r *http.Request, err error) (*outbound.Sent, err
 	if err != nil {
 		return nil, err
 	}
-	return c.config.Outbound.Send(c.ctx, r)
+	return c.sendRequest(c.ctx, r, nil)
 }
 
 // storeRoundTrip sends r and waits for the response. It returns nil if the key does not exist.

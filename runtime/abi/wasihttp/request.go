@@ -260,7 +260,7 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 
 // startRequest passes a request to the transport. Its timeouts count from here.
 func (c *Call) startRequest(f *futureResponse) error {
-	sent, err := c.config.Outbound.Send(f.ctx, f.unsent)
+	sent, err := c.sendRequest(f.ctx, f.unsent, nil)
 	if err != nil {
 		return err
 	}
