@@ -279,6 +279,11 @@ func (st *Storage) Begin(ctx context.Context, asynchronous bool) error {
 		return fmt.Errorf("transactions are nested more than %d levels deep", maxSavepoints)
 	}
 	outermost := asynchronous && len(st.savepoints) == 0
+	if outermost && !st.started { // a pending restore is such a write
+		if err := st.begin(); err != nil {
+			return err
+		}
+	}
 	if outermost {
 		st.Commit()
 	}

@@ -283,6 +283,29 @@ func TestBookmarkIsRestoredForTheNextInstance(t *testing.T) {
 	})
 }
 
+func TestOutputOfFirstTransactionDoesNotWaitForItAfterRestore(t *testing.T) {
+	simulate(t, func(w *world) {
+		o := w.object(1)
+		o.put("n", "1")
+		first, err := o.Bookmark(ctx, nil)
+		w.must(err)
+		o.put("n", "2")
+		_, err = o.RestoreAtNextStart(ctx, first)
+		w.must(err)
+		o.restart()
+
+		w.must(o.Begin(ctx, true))
+		ticket := o.WriteTicket()
+		time.Sleep(time.Second)
+		if !ticket.Ready() {
+			w.t.Error("the output waits for the transaction that it is in")
+		}
+		o.expect("n", "1")
+		w.must(o.End(ctx, true))
+		o.save()
+	})
+}
+
 func TestEndlessStatementIsChargedWhileItRuns(t *testing.T) {
 	o := newWorld(t, tempDir(t)).object(1) // on real time, which the time slices need
 	defer o.Close()
