@@ -16,10 +16,31 @@ const transcodeFuel = 4
 func bytesIndex(c *Call) (any, error) {
 	haystack, needle := c.Bytes(0), c.Bytes(1)
 	c.Charge(len(haystack))
-	if c.Bool(2) {
-		return bytes.LastIndex(haystack, needle), nil
+
+	// Package bytes takes quadratic time for some long needles, so it finds only the prefix, and each comparison costs fuel.
+	const prefixBytes, comparedPerFuel = 64, 32
+	prefix, last := needle[:min(len(needle), prefixBytes)], c.Bool(2)
+	index := bytes.Index
+	if last {
+		index = bytes.LastIndex
 	}
-	return bytes.Index(haystack, needle), nil
+	for low, high := 0, len(haystack)-len(needle); low <= high; {
+		found := index(haystack[low:high+len(prefix)], prefix)
+		if found < 0 {
+			break
+		}
+		at := low + found
+		c.Charge(len(prefix) + len(needle)/comparedPerFuel)
+		switch {
+		case bytes.HasPrefix(haystack[at:], needle):
+			return at, nil
+		case last:
+			high = at - 1
+		default:
+			low = at + 1
+		}
+	}
+	return -1, nil
 }
 
 // bytesCompare implements bytes.compare(a, b), which returns -1, 0 or 1. The cost of the transfer covers it.
