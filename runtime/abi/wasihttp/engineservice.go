@@ -217,8 +217,8 @@ func (c *Call) namedHeaders(h http.Header, names string) map[string]string {
 // The head has a line each for the method, the authority and the target, and then the lines of the headers. The result is a
 // line with the status, one line each for the lowercase name and the value of every header, a zero byte, and the body.
 //
-// It returns null if it has not sent the request, so that the program can learn the reason from wasi:http. The code of a later
-// error is the name of its wasi:http error-code, or "incomplete" if the body has failed.
+// It returns null if it has not sent the request, so that the program uses wasi:http, which also gives the reason. The code of a
+// later error is the name of its wasi:http error-code, or "incomplete" if the body has failed.
 func exchangeWithService(c *Call, call *hostcall.Call) (any, error) {
 	method, rest, _ := strings.Cut(call.String(0), "\n")
 	authority, rest, _ := strings.Cut(rest, "\n")
@@ -226,7 +226,7 @@ func exchangeWithService(c *Call, call *hostcall.Call) (any, error) {
 	u, err := url.Parse("http://" + authority + target)
 	header := abi.NewFields(nil, c.Limits)
 	isValid := err == nil && u.Host == authority && len(target) <= c.Limits.HeaderBytes && c.addHeaders(&header, headers) == nil
-	if !isValid || !abi.Token(method) {
+	if !isValid || !abi.Token(method) || !hasBoundedResponse(method, authority) {
 		return nil, nil
 	}
 
@@ -250,6 +250,13 @@ func exchangeWithService(c *Call, call *hostcall.Call) (any, error) {
 	}
 	head := appendHeaderLines(strconv.AppendInt(nil, int64(resp.StatusCode), 10), resp.Header)
 	return slices.Concat(head, []byte{0}, body), nil
+}
+
+// hasBoundedResponse reports whether a service of the node answers a request, and limits the size of its response. Any other
+// body must be streamed, because the function's memory limit does not cover what the node holds.
+func hasBoundedResponse(method, host string) bool {
+	return strings.HasSuffix(host, ".state.internal") || strings.HasSuffix(host, ".queue.internal") ||
+		strings.HasSuffix(host, ".blob.internal") && method != http.MethodGet
 }
 
 // Bundles that were built before release 0.11 call the following operations instead.

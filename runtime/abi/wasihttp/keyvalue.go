@@ -15,7 +15,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
-	"github.com/perigee-edge/perigee/runtime/host/hostcall"
 )
 
 // bucketName is the name of a key-value bucket. Operations become requests to http://<bucket>.state.internal/<key>, so
@@ -162,9 +161,6 @@ func (c *Call) storeRoundTrip(r *http.Request, err error) (*storedValue, error) 
 	return c.awaitStoreResponse(sent)
 }
 
-// errResponseTooLarge bounds the node's memory if a guest names a blob or an outside host in place of a store.
-var errResponseTooLarge = fmt.Errorf("the response is larger than %d MiB", hostcall.MaxFrame>>20)
-
 // readStoreResponse waits for a response and its whole body.
 func (c *Call) readStoreResponse(sent *outbound.Sent) (*http.Response, []byte, error) {
 	c.waitUntilReady(func() pollEvent { return pollEvent{done: sent.Done} })
@@ -172,13 +168,10 @@ func (c *Call) readStoreResponse(sent *outbound.Sent) (*http.Response, []byte, e
 	var body []byte
 	c.Await(func() {
 		if err == nil {
-			body, err = io.ReadAll(io.LimitReader(resp.Body, hostcall.MaxFrame+1))
+			body, err = io.ReadAll(resp.Body)
 		}
 		sent.Close()
 	})
-	if len(body) > hostcall.MaxFrame {
-		return resp, nil, errResponseTooLarge
-	}
 	if err == nil {
 		err = c.config.Outbound.Count(len(body))
 	}
