@@ -3,6 +3,7 @@ package peerlink
 import (
 	"context"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"strings"
 	"sync"
@@ -183,6 +184,39 @@ func TestMinRTTIsThatOfThePathAfterABurst(t *testing.T) {
 		}
 		if rtt, ok := gateway.MinRTT("b"); !ok || (rtt-2*oneWay).Abs() > 5*time.Millisecond {
 			t.Errorf("got %v, %t, want %v", rtt, ok, 2*oneWay)
+		}
+	})
+}
+
+func TestPrimedConnectionIsReplacedWhenLossesHaveShrunkItsWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWAN(t)
+		gateway, _ := w.start("a", quickExpiry)
+		w.start("b", quickExpiry)
+		greet(t, gateway, "b")
+		keepPrimed(t, gateway, "b", true)
+		time.Sleep(10 * time.Second)
+		window := func() uint64 {
+			c, err := gateway.getConn(t.Context(), gateway.poolFor(poolKey{proto: protoPeer, node: "b"}))
+			if err != nil {
+				return 0 // the losses can also end the connection
+			}
+			return c.quicConn.ConnectionStats().CongestionWindow
+		}
+
+		random := rand.New(rand.NewPCG(1, 2)) // a fixed cycle can hit only acknowledgements
+		w.locked(func() {
+			w.drop = func(from perigee.NodeID, _ int) bool { return from == "a" && random.IntN(3) == 0 }
+		})
+		for began := time.Now(); window() >= 2*initialWindow; time.Sleep(100 * time.Millisecond) {
+			if time.Since(began) > time.Hour {
+				t.Fatal("the losses have not shrunk the window")
+			}
+		}
+		w.locked(func() { w.drop = nil })
+		time.Sleep(15 * time.Second)
+		if got := window(); got < 2*initialWindow {
+			t.Errorf("the window has %d bytes, want at least %d", got, 2*initialWindow)
 		}
 	})
 }
