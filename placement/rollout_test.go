@@ -122,6 +122,11 @@ func TestFailedRolloutFallsBackToLastRevisionThatDidNotFail(t *testing.T) {
 	if r.Before != "old" || r.Function(fn).Live.ID != "old" {
 		t.Errorf("%+v", r)
 	}
+
+	nodes["fra-1"].Canaries["worse"] = perigee.CanaryNone // it has passed there
+	if r := rolloutOf(fn, Plan{Replicas: []perigee.NodeID{"fra-1", "fra-2"}}, nodes); r.Before != "old" {
+		t.Errorf("after as many passes as failures: %+v", r)
+	}
 }
 
 // Without a previous revision, nodes outside the current stage run nothing.
