@@ -293,7 +293,7 @@ func (q *invocation) componentConfig() wasihttp.Config {
 		Function:         q.instance.Function,
 		Handles:          q.startup.handles,
 		MemoryLimit:      q.instance.MemoryLimit(),
-		Resolve:          q.resolver(),
+		Resolve:          q.resolver(object),
 		Databases:        q.rev.databases,
 		Stores:           q.rev.spec.Stores,
 		DiscardedPreload: q.rev.discardedPreload,

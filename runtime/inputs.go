@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/reqctx/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi/tcp"
+	"github.com/perigee-edge/perigee/runtime/host/mailbox"
 )
 
 // Everything from which a guest could learn of another request's write is an input of its Scope, and ends its proof that the
@@ -45,13 +46,20 @@ func (q *invocation) asInput(next http.Handler) http.Handler {
 	})
 }
 
-// resolver returns the revision's Resolver, whose answers are inputs, or nil.
-func (q *invocation) resolver() tcp.Resolver {
+// resolver returns the revision's Resolver, or nil. Its queries are outputs, and its answers are inputs. object may be nil.
+func (q *invocation) resolver(object *mailbox.Object) tcp.Resolver {
 	if q.rev.resolve == nil {
 		return nil
 	}
 	return func(ctx context.Context, recordType, name string) ([]string, error) {
 		defer q.scope.NoteInput()
+		err := q.scope.AwaitOutput(ctx)
+		if err == nil && object != nil {
+			err = object.Gate.AwaitOutbound(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
 		defer q.timeline.Begin(timeline.Service, "dns").End()
 		return q.rev.resolve(ctx, recordType, name)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/reqctx/scope"
 	"github.com/perigee-edge/perigee/internal/test/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/abi/tcp"
 )
 
 var errLostRead = errors.New("the read was lost")
@@ -36,19 +37,52 @@ var closingGate = roundTripperFunc(func(req *http.Request) (*http.Response, erro
 	return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
 })
 
+func forbiddenResolver(t *testing.T) tcp.Resolver {
+	return func(_ context.Context, _, name string) ([]string, error) {
+		t.Errorf("the query for %s has left", name)
+		return nil, errors.New("no such name")
+	}
+}
+
+// lostTicket stands for writes that never became durable.
+type lostTicket chan struct{}
+
+func (t lostTicket) Done() <-chan struct{} { return t }
+func (lostTicket) Err() error              { return errors.New("the commit was lost") }
+
+func TestDNSQueryOfAnObjectIsWithheldAfterALostCommit(t *testing.T) {
+	f, lost := newResidentFixture(t, 128<<20), make(lostTicket)
+	close(lost)
+	f.ticket = lost
+	spec := f.roomSpec(`import dns from 'node:dns/promises';
+	export class Room {
+		async fetch() {
+			await dns.resolveTxt('unconfirmed.example').catch((e) => console.log('query failed:', e.message));
+			return new Response();
+		}
+	}
+	export default { fetch: () => new Response() };`)
+	spec.Resolve = forbiddenResolver(t)
+	f.loadSpec("rooms", spec)
+	f.startRoom("a", nil).send("")
+	f.awaitLine("query failed")
+}
+
 func TestOutputIsWithheldAfterALostRead(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	spec := javaScriptSpec(t, `import { connect } from 'cloudflare:sockets';
+	import dns from 'node:dns/promises';
 	export default async (request) => {
 		const socket = request.url.endsWith('socket') && connect('db.example:1');
 		await socket?.opened;
 		await fetch('http://main.sql.internal/run');
 		if (socket) await socket.writable.getWriter().write(new Uint8Array(1));
+		if (request.url.endsWith('dns')) await dns.resolveTxt('unconfirmed.example').catch(() => {});
 		return new Response(request.url.endsWith('stream') ? new Blob(['x'.repeat(100000)]).stream() : 'unconfirmed');
 	}`, source.Options{})
 	var received atomic.Int64
 	var peers sync.WaitGroup
-	spec.Outbound = closingGate
+	spec.Outbound, spec.Resolve = closingGate, forbiddenResolver(t)
 	spec.Dial = func(context.Context, string) (net.Conn, error) {
 		guest, peer := net.Pipe()
 		peers.Go(func() {
@@ -60,7 +94,7 @@ func TestOutputIsWithheldAfterALostRead(t *testing.T) {
 	if err := r.Load(t.Context(), "js", spec); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{"/", "/stream", "/socket"} {
+	for _, path := range []string{"/", "/stream", "/socket", "/dns"} {
 		_, used, err := invoke(t, r, "js", get(path))
 		peers.Wait()
 		if !errors.Is(err, errLostRead) || used.Sent || received.Load() > 0 {

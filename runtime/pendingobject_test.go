@@ -51,11 +51,13 @@ func newRoomFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
 	return f
 }
 
-func (f *residentFixture) loadRooms(script string) {
-	f.loadSpec("rooms", javaScriptSpec(f, script, source.Options{Classes: []string{"Room"}, Platform: source.Platform{
+func (f *residentFixture) loadRooms(script string) { f.loadSpec("rooms", f.roomSpec(script)) }
+
+func (f *residentFixture) roomSpec(script string) runtime.Spec {
+	return javaScriptSpec(f, script, source.Options{Classes: []string{"Room"}, Platform: source.Platform{
 		Modules: []string{"namespaces"},
 		Data:    map[string]any{"config": map[string]any{"namespaces": map[string]string{"Room": "Room"}}},
-	}}))
+	}})
 }
 
 // testRoom plays the node's part for one instance of roomScript, whose storage has only getLargeValue.
@@ -83,7 +85,7 @@ func (f *residentFixture) startRoom(name string, m *mailbox.Mailbox) *testRoom {
 		end(f.runtime.RunObject(f.Context(), "rooms", &mailbox.Object{
 			Mailbox: m,
 			Lease:   mailbox.Lease{Context: lease, Record: func(mailbox.Usage) error { return nil }, Release: func() {}},
-			Gate:    mailbox.NewGate(func(mailbox.Check) mailbox.Ticket { return nil }, unlimitedBudget{}),
+			Gate:    mailbox.NewGate(func(mailbox.Check) mailbox.Ticket { return f.ticket }, unlimitedBudget{}),
 			Class:   "Room",
 			ID:      strings.Repeat("0", 64),
 			Name:    name,

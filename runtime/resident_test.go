@@ -55,7 +55,8 @@ type residentFixture struct {
 	failures    atomic.Int32
 	objects     mailbox.Objects
 	lines       chan runtime.Line
-	logStall    chan struct{} // unless it is nil, a guest that logs waits until it is closed
+	ticket      mailbox.Ticket // what the outputs of objects wait for
+	logStall    chan struct{}  // unless it is nil, a guest that logs waits until it is closed
 }
 
 func newResidentFixture(t *testing.T, memory perigee.Bytes) *residentFixture {

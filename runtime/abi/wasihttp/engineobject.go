@@ -19,12 +19,12 @@ func (c *Call) sendRequest(ctx context.Context, r *http.Request, received outbou
 	return c.config.Outbound.Send(ctx, r, received)
 }
 
-// outboundOps are the other operations that hand data to a transport or a dialer, or close a connection. The value says whether
-// they may begin a call, for which the output gate needs a proof of leadership.
+// outboundOps are the other operations that hand data to a transport, a dialer or a resolver, or close a connection. The value
+// says whether they may begin a call, for which the output gate needs a proof of leadership.
 var outboundOps = map[string]bool{
 	"http.write": false, "http.end": false,
 	"socket.connect": true, "socket.write": true, "socket.end": false, "socket.startTLS": false, "close": false,
-	"websocket.connect": true,
+	"websocket.connect": true, "dns.query": true,
 }
 
 // objectOps returns the operations that the instance of a Durable Object has besides or in place of hostOpTables.

@@ -121,8 +121,8 @@ func (g *Gate) Drain(ctx context.Context) bool {
 	return !g.failed
 }
 
-// BeforeOutbound must be called on the guest's goroutine before it gives data to Transport or Dialer. The later parts of a
-// request body need no confirmation.
+// BeforeOutbound must be called on the guest's goroutine before it gives data to Transport, Dialer or another caller of
+// AwaitOutbound. The later parts of a request body need no confirmation.
 func (g *Gate) BeforeOutbound(confirm bool) {
 	check := NoCheck
 	if confirm {
@@ -138,8 +138,8 @@ func (g *Gate) BeforeOutbound(confirm bool) {
 	}
 }
 
-// awaitOutbound waits for the latest tickets of BeforeOutbound, which include the earlier ones.
-func (g *Gate) awaitOutbound(ctx context.Context) error {
+// AwaitOutbound waits for the latest tickets of BeforeOutbound, which include the earlier ones.
+func (g *Gate) AwaitOutbound(ctx context.Context) error {
 	g.mu.Lock()
 	tickets := [...]Ticket{g.request, g.body}
 	g.mu.Unlock()
@@ -174,7 +174,7 @@ type gatedTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t gatedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if err := t.gate.awaitOutbound(r.Context()); err != nil {
+	if err := t.gate.AwaitOutbound(r.Context()); err != nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
@@ -195,7 +195,7 @@ type gatedBody struct {
 
 func (b gatedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err := b.gate.awaitOutbound(b.ctx); err != nil {
+	if err := b.gate.AwaitOutbound(b.ctx); err != nil {
 		return 0, err
 	}
 	return n, err
@@ -211,7 +211,7 @@ func (g *Gate) Dialer(instance context.Context, next DialFunc) DialFunc {
 		return nil
 	}
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		if err := g.awaitOutbound(ctx); err != nil {
+		if err := g.AwaitOutbound(ctx); err != nil {
 			return nil, err
 		}
 		conn, err := next(ctx, address)
@@ -235,7 +235,7 @@ type gatedConn struct {
 // has closed.
 func (c *gatedConn) Write(p []byte) (int, error) {
 	began := time.Now()
-	if err := c.gate.awaitOutbound(c.ctx); err != nil {
+	if err := c.gate.AwaitOutbound(c.ctx); err != nil {
 		return 0, err
 	}
 	c.mu.Lock()
@@ -262,7 +262,7 @@ func (c *gatedConn) SetDeadline(t time.Time) error {
 
 // CloseWrite half-closes the connection, if it supports that.
 func (c *gatedConn) CloseWrite() error {
-	if err := c.gate.awaitOutbound(c.ctx); err != nil {
+	if err := c.gate.AwaitOutbound(c.ctx); err != nil {
 		return err
 	}
 	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
