@@ -104,8 +104,7 @@ func (v *requestState) formatReceipt() string {
 }
 
 // discardUnreadBody drains the rest of an HTTP/1 request body, or marks the connection for closing. If net/http drained
-// it after the response, it would start a background read at EOF that conflicts with reading the next request. It could
-// also parse late body data as that request.
+// it, an early refusal would wait for a body that may never come.
 func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
 	if !v.mustDrainBody || v.body.atEOF() {
 		return
