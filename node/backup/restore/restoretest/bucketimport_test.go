@@ -163,3 +163,29 @@ func TestImportDoesNotRepeatABatchThatMayHaveBeenApplied(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestUndoFileCoversABatchThatMayHaveBeenApplied(t *testing.T) {
+	w := newWorld(t, devcluster.Config{})
+	w.deploy("")
+	w.bucket("PUT", "a", "before")
+
+	undo, err := restore.CreateUndoFile(filepath.Join(t.TempDir(), "undo"))
+	w.must(err)
+	defer undo.Close()
+	b := &restore.BucketImport{Undo: undo, Bucket: func(r *http.Request) (*http.Response, error) {
+		response, err := w.operator.Bucket(w.ctx, "shop", "carts", r)
+		if err == nil && r.Method == http.MethodPost {
+			response.Body.Close()
+			return nil, errInjected
+		}
+		return response, err
+	}}
+	if err := b.Import(t.Context(), strings.NewReader(`{"key": "a", "value": "1"}`)); !errors.Is(err, errInjected) {
+		t.Fatalf("got %v", err)
+	}
+	w.expectValues("carts", map[string]string{"a": untyped + "1"})
+
+	_, err = w.importInto("carts", &restore.BucketImport{}, w.read(os.Open(undo.Name())))
+	w.must(err)
+	w.expectValues("carts", map[string]string{"a": untyped + "before"})
+}
