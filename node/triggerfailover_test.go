@@ -137,8 +137,13 @@ func TestNewPrimaryDeliversPendingTriggerEventsAfterFailover(t *testing.T) {
 		}
 		return nil
 	})
-	if status, err := hook("before0"); status != http.StatusOK {
-		t.Errorf("a webhook that the old primary accepted is not recognized as a duplicate: %d, %v", status, err)
+	var status int
+	eventually(t, time.Minute, "a repeated webhook is acknowledged", func() (err error) {
+		status, err = hook("before0") // the gateway may not know yet that the old primary is dead
+		return err
+	})
+	if status != http.StatusOK {
+		t.Errorf("a webhook that the old primary accepted is not recognized as a duplicate: status %d", status)
 	}
 
 	t.Run("cron", func(t *testing.T) {
