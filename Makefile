@@ -230,10 +230,6 @@ race race-guests: export GORACE ?= atexit_sleep_ms=0
 # Instrumented tests mostly compute, so running more of them at once only makes them miss their timeouts.
 race: PARALLELTESTS = $(call max,2,$(CORES) / 2)
 
-.PHONY: race-build
-race-build: ## compile what the target race needs, without running it
-	CGO_ENABLED=1 go list $(raceflags) -export -test $$($(racepackages)) >/dev/null
-
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler); QUICK=1 runs a subset
 	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.

@@ -40,6 +40,20 @@ jobs:
       - run: .ci/release
         if: github.event_name == 'schedule'
 
+  race:
+    if: github.event_name != 'schedule' # .ci/release has the whole race run
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.27.x
+          check-latest: true
+      - run: make race QUICK=1
+
   # The tests have not yet run on either system. Remove continue-on-error once they have passed there.
   test:
     name: ${{ matrix.system }} (not yet run)
