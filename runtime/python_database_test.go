@@ -3,6 +3,7 @@ package runtime_test
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -210,6 +211,50 @@ async def app(scope, receive, send):
 		t.Errorf("a response with lost data: %q, %v", w.Body, err)
 	}
 	f.expect("py", "py", "/", "read")
+}
+
+// The host name can carry what the transaction has read, and is resolved when the socket connects.
+func TestPythonDoesNotConnectAfterItsTransactionIsLost(t *testing.T) {
+	enginetest.Python(t)
+	const app = `import socket, sqlite3
+
+def app(environ, start_response):
+    db = sqlite3.connect('app.db', isolation_level=None)
+    db.execute('begin immediate')
+    try:
+        socket.create_connection(('db.test', 5432))
+    except OSError:
+        pass
+    db.commit()
+    start_response('200 OK', [])
+    return [b'done']
+`
+	r, store := open(t, runtime.Config{Dir: enginetest.CodeDir(t)}), &memoryDatabases{byName: map[string]*memoryDatabase{}}
+	var dials atomic.Int64
+	spec := programSpec(t, "app.py", app, source.Options{}, nil)
+	spec.Dial = func(context.Context, string) (net.Conn, error) {
+		dials.Add(1)
+		return nil, errors.New("refused")
+	}
+	spec.Databases = &sqlfile.Databases{
+		Names:   map[string]string{"/app/source/app.db": "main"},
+		Connect: func(context.Context, bool) sqlfile.Session { return &memorySession{store: store} },
+		Code:    func(error) sqlfile.Code { return sqlfile.IOError },
+	}
+	if err := r.Load(t.Context(), "py", spec); err != nil {
+		t.Fatal(err)
+	}
+	if w, _, err := invoke(t, r, "py", get("/")); err != nil || w.Body.String() != "done" || dials.Load() != 1 {
+		t.Fatalf("got %q, %v after %d dials; want done after one", w.Body, err, dials.Load())
+	}
+
+	store.failNext("outbound")
+	if _, _, err := invoke(t, r, "py", get("/")); err == nil || !strings.Contains(err.Error(), errFailover.Error()) {
+		t.Errorf("got %v, want %v", err, errFailover)
+	}
+	if dials.Load() != 1 {
+		t.Error("the function connected from a lost transaction")
+	}
 }
 
 var (

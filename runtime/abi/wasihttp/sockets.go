@@ -242,6 +242,7 @@ func (s *tcpSocket) connect(c *Call, p []uint64) (code byte) {
 		return socketErrInvalidArgument
 	}
 
+	c.databaseFiles.BeforeOutput() // the host name is output too
 	s.socket = c.config.Connect(c.dialAddress(s.peer))
 	return socketOK
 }
