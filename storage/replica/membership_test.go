@@ -154,24 +154,27 @@ func TestWritesWaitForSynchronousLearnerUntilTimeoutDropsIt(t *testing.T) {
 		}
 		c.heal()
 
-		c.pause("b", 10*time.Second) // its node still answers pings
-		if took := c.put("k", "2"); took < learnerTimeout || !c.status("a").LearnerDropped {
-			c.t.Errorf("a write took %v, want it to drop the learner after %v", took, learnerTimeout)
-		}
-		for range 5 {
-			if took := c.put("k", "3"); took > 0 {
-				c.t.Errorf("a write waited %v for the dropped learner", took)
+		// The ticks are random, and decide whether the group is about to sleep when the learner catches up.
+		for _, last := range []string{"3", "4", "5", "6", "7", "8"} {
+			c.pause("b", 10*time.Second) // its node still answers pings
+			if took := c.put("k", "2"); took < learnerTimeout || !c.status("a").LearnerDropped {
+				c.t.Errorf("a write took %v, want it to drop the learner after %v", took, learnerTimeout)
 			}
-			time.Sleep(time.Second)
-		}
-		c.await("writes wait for the learner again", func() bool { return !c.status("a").LearnerDropped })
-		if e, err := readLocal(c.group("b"), "k"); string(e.Value) != "3" {
-			c.t.Errorf("the readmitted learner has %q, %v", e.Value, err)
+			for range 5 {
+				if took := c.put("k", last); took > 0 {
+					c.t.Errorf("a write waited %v for the dropped learner", took)
+				}
+				time.Sleep(time.Second)
+			}
+			c.await("writes wait for the learner again", func() bool { return !c.status("a").LearnerDropped })
+			if e, err := readLocal(c.group("b"), "k"); string(e.Value) != last {
+				c.t.Errorf("the readmitted learner has %q, %v", e.Value, err)
+			}
 		}
 
 		c.stop("b")
 		time.Sleep(2 * silenceTimeout)
-		if took := c.put("k", "4"); took > tickInterval || !c.status("a").LearnerDropped {
+		if took := c.put("k", "9"); took > tickInterval || !c.status("a").LearnerDropped {
 			c.t.Errorf("a write waited %v for a learner that is down", took)
 		}
 	})
