@@ -19,7 +19,7 @@ func TestTimersAreInputsAndStorageCallsAreNot(t *testing.T) {
 		const read = () => fetch('http://kv.state.internal/key');
 		await read();
 		await read();
-		await new Promise(resolve => setTimeout(resolve, 5));
+		await new Promise(resolve => setTimeout(resolve, 500)); // a busy machine can pass a short timer while setting it
 		await read();
 		await request.text();
 		await read();
